@@ -55,7 +55,6 @@ impl Default for Builder {
 
 impl Verifier {
     /// Returns a builder with the default settings.
-    #[must_use]
     pub fn builder() -> Builder {
         Builder::default()
     }
@@ -168,9 +167,6 @@ impl Builder {
 
     /// Builds the verifier and starts a thread that follows the feed until the last clone is
     /// dropped. The verifier is initially stale; see [`Verifier::ready`].
-    ///
-    /// # Errors
-    /// See [`BuildError`].
     pub fn start(self) -> Result<Verifier, BuildError> {
         let (verifier, follower) = self.build()?;
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -185,9 +181,6 @@ impl Builder {
     }
 
     /// Builds the verifier and its follower, which the caller must run in a tokio runtime.
-    ///
-    /// # Errors
-    /// See [`BuildError`].
     pub fn build(self) -> Result<(Verifier, Follower), BuildError> {
         let nodes = self.parse_addresses()?;
         let api_key = self.parse_api_key()?;

@@ -100,7 +100,6 @@ struct JumpDetector {
 
 impl MonitoredClock {
     /// Watches a clock for jumps.
-    #[must_use]
     pub fn new(clock: Arc<dyn Clock>) -> Self {
         Self(Arc::new(JumpDetector {
             clock,
@@ -117,7 +116,6 @@ impl MonitoredClock {
     }
 
     /// Reads both clocks.
-    #[must_use]
     pub fn reading(&self) -> Reading {
         let boot_us = self.0.clock.boot_us();
         let wall_ms = self.0.clock.wall_ms();

@@ -18,9 +18,10 @@ use crate::seen::{CachedJwt, Seen};
 use crate::settings::Settings;
 use crate::{Refused, StaleMode, Verified};
 use arc_swap::{ArcSwap, ArcSwapOption};
+use parking_lot::Mutex;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// The `Retry-After` value while staleness may be caused by a leader election.
@@ -96,7 +97,6 @@ impl FeedTime {
 
 impl Core {
     /// Creates a `Core` without keys or a lease. It rejects every JWT until it has both.
-    #[must_use]
     #[doc(hidden)]
     pub fn new(settings: Settings, clock: Arc<dyn Clock>) -> Self {
         Self::with_memory(settings, clock, Memory::default())
@@ -104,7 +104,6 @@ impl Core {
 
     /// Like [`new`](Self::new), but stores revocations in `memory`, which may have a custom
     /// capacity.
-    #[must_use]
     #[doc(hidden)]
     pub fn with_memory(settings: Settings, clock: Arc<dyn Clock>, memory: Memory) -> Self {
         Self {
@@ -134,16 +133,12 @@ impl Core {
     }
 
     /// Reads the boot clock and the wall clock.
-    #[must_use]
     #[doc(hidden)]
     pub fn reading(&self) -> Reading {
         self.clock.reading()
     }
 
     /// Verifies a JWT in memory: checks the lease, the signature, the claims, and the revocations.
-    ///
-    /// # Errors
-    /// See [`Refused`].
     pub fn verify(&self, jwt: &str) -> Result<Verified, Refused> {
         self.verify_in_mode(jwt, self.settings.stale)
             .map(|(verified, _)| verified)
@@ -368,7 +363,6 @@ impl Core {
     }
 
     /// Returns the settings.
-    #[must_use]
     #[doc(hidden)]
     pub fn settings(&self) -> &Settings {
         &self.settings
@@ -396,7 +390,6 @@ impl Core {
     /// Whether the caller must fetch the key set now, because the keys have changed or a JWT
     /// specified an unknown key. Returns `true` once per trigger. Unknown keys trigger at most one
     /// fetch every 30 seconds.
-    #[must_use]
     #[doc(hidden)]
     pub fn keys_wanted(&self) -> bool {
         self.key_refresh.take_request()
@@ -414,7 +407,6 @@ impl Core {
 
     /// Returns the number of times the cluster's keys have changed. If it changes during a request,
     /// the response may contain outdated keys.
-    #[must_use]
     #[doc(hidden)]
     pub fn key_changes(&self) -> u64 {
         self.key_refresh.change_count()
@@ -436,7 +428,6 @@ impl Core {
     }
 
     /// Returns the current key set.
-    #[must_use]
     #[doc(hidden)]
     pub fn keys(&self) -> Arc<Keys> {
         self.keys.load_full()
@@ -500,7 +491,6 @@ impl Core {
     }
 
     /// Returns the time used to validate JWTs, in milliseconds since the Unix epoch.
-    #[must_use]
     #[doc(hidden)]
     pub fn now_ms(&self) -> u64 {
         let now = self.clock.reading();
@@ -514,7 +504,6 @@ impl Core {
     }
 
     /// Returns the most recent lease, even if it has expired.
-    #[must_use]
     #[doc(hidden)]
     pub fn lease(&self) -> Option<Lease> {
         self.feed_time.load().lease
@@ -566,14 +555,12 @@ impl Core {
     }
 
     /// Returns the stored revocations.
-    #[must_use]
     #[doc(hidden)]
     pub fn memory(&self) -> &Memory {
         &self.memory
     }
 
     /// Returns the number of cached JWTs.
-    #[must_use]
     #[doc(hidden)]
     pub fn seen_len(&self) -> usize {
         self.cache.len()
@@ -586,10 +573,8 @@ impl Core {
         self.feed_time.store(Arc::new(feed_time));
     }
 
-    fn lock_for_write(&self) -> std::sync::MutexGuard<'_, ()> {
-        self.write_lock
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+    fn lock_for_write(&self) -> parking_lot::MutexGuard<'_, ()> {
+        self.write_lock.lock()
     }
 
     /// Deletes expired entries from one shard of the memory and the cache. Each lease renewal

@@ -86,7 +86,6 @@ impl Anchors {
     /// from the same process and must not be later than the heartbeat. A later anchor proves
     /// nothing, because the node's machine may have been paused in between without its boot clock
     /// advancing.
-    #[must_use]
     pub fn gain(&self, heartbeat: &Beat, now: Reading) -> Option<Lease> {
         if !heartbeat.fresh {
             return None;
@@ -158,7 +157,6 @@ pub struct Fresh {
 
 impl Fresh {
     /// Returns the reading at which the lease was valid.
-    #[must_use]
     #[doc(hidden)]
     pub fn at(&self) -> Reading {
         self.at
@@ -167,7 +165,6 @@ impl Fresh {
 
 impl Lease {
     /// Returns a proof of freshness if the lease is valid at `now`.
-    #[must_use]
     pub fn check(&self, now: Reading) -> Option<Fresh> {
         (self.acquired_at.jumps == now.jumps && now.boot_us < self.until_us)
             .then_some(Fresh { at: now })
@@ -177,7 +174,6 @@ impl Lease {
     /// implements [`StaleMode::AcceptUntil`].
     ///
     /// [`StaleMode::AcceptUntil`]: crate::StaleMode::AcceptUntil
-    #[must_use]
     #[doc(hidden)]
     pub fn check_within(&self, now: Reading, grace_us: u64) -> Option<Fresh> {
         self.check(now)
@@ -189,7 +185,6 @@ impl Lease {
     /// After a wall clock jump, the boot clock may have missed some time. The lease is then assumed
     /// to have expired when it was acquired, and the larger of the two clocks' elapsed times is
     /// used.
-    #[must_use]
     #[doc(hidden)]
     pub fn ended_for_us(&self, now: Reading) -> u64 {
         if self.acquired_at.jumps == now.jumps {
@@ -217,7 +212,6 @@ impl Lease {
     }
 
     /// Returns the time until the lease expires.
-    #[must_use]
     #[doc(hidden)]
     pub fn left_us(&self, now: Reading) -> u64 {
         if self.acquired_at.jumps == now.jumps {
@@ -228,14 +222,12 @@ impl Lease {
     }
 
     /// Returns the time since the verifier was last known to be up to date.
-    #[must_use]
     #[doc(hidden)]
     pub fn age_us(&self, now: Reading) -> u64 {
         now.boot_us.saturating_sub(self.as_of_us)
     }
 
     /// Returns the `max_staleness` in effect when the lease was acquired.
-    #[must_use]
     #[doc(hidden)]
     pub fn max_staleness_ms(&self) -> u64 {
         self.max_staleness_ms

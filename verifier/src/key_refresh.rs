@@ -1,7 +1,7 @@
 //! Decides when the key set must be fetched.
 
 use crate::clock::Reading;
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 
 /// The minimum interval between fetches triggered by unknown keys.
 const UNKNOWN_KEY_COOLDOWN_US: u64 = 30_000_000;
@@ -29,7 +29,7 @@ enum FetchState {
 impl KeyRefresh {
     /// Records that the cluster's keys have changed and requests a fetch, ignoring the cooldown.
     pub(crate) fn record_change(&self) {
-        let mut inner = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.0.lock();
         inner.state = FetchState::Requested;
         inner.change_count += 1;
     }
@@ -37,16 +37,13 @@ impl KeyRefresh {
     /// Returns the number of key changes. A fetch that started before the latest change may return
     /// outdated keys.
     pub(crate) fn change_count(&self) -> u64 {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .change_count
+        self.0.lock().change_count
     }
 
     /// Requests a fetch for an unknown key unless the cooldown is active. Returns whether a fetch
     /// is pending and may still deliver the key.
     pub(crate) fn request_fetch(&self, now: Reading) -> bool {
-        let mut inner = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.0.lock();
         if inner
             .requested_at_us
             .is_none_or(|last_us| now.boot_us.saturating_sub(last_us) >= UNKNOWN_KEY_COOLDOWN_US)
@@ -62,16 +59,16 @@ impl KeyRefresh {
 
     /// Returns whether a fetch is requested or in progress.
     pub(crate) fn is_pending(&self) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).state != FetchState::Idle
+        self.0.lock().state != FetchState::Idle
     }
 
     pub(crate) fn is_requested(&self) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).state == FetchState::Requested
+        self.0.lock().state == FetchState::Requested
     }
 
     /// Returns `true` once per request, in which case the caller must start the fetch.
     pub(crate) fn take_request(&self) -> bool {
-        let mut inner = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.0.lock();
         let is_requested = inner.state == FetchState::Requested;
         if is_requested {
             inner.state = FetchState::InProgress;
@@ -81,7 +78,7 @@ impl KeyRefresh {
 
     /// Completes the current fetch. A request made after the fetch started remains pending.
     pub(crate) fn complete_fetch(&self) {
-        let mut inner = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.0.lock();
         if inner.state == FetchState::InProgress {
             inner.state = FetchState::Idle;
         }

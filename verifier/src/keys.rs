@@ -69,9 +69,6 @@ struct KeyEntry {
 
 impl Keys {
     /// Reads a JWK Set (RFC 7517 section 5).
-    ///
-    /// # Errors
-    /// See [`KeysError`].
     pub fn from_jwks(bytes: &[u8]) -> Result<Self, KeysError> {
         if bytes.len() > JWKS_MAX_BYTES {
             return Err(KeysError::TooLong);
@@ -101,7 +98,6 @@ impl Keys {
     }
 
     /// Returns the key with this `kid`.
-    #[must_use]
     pub fn get(&self, kid: &str) -> Option<&VerifyingKey> {
         self.0
             .iter()
@@ -130,13 +126,11 @@ impl Keys {
     }
 
     /// Returns the number of keys.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
     /// Whether the set is empty.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -45,7 +45,6 @@ impl Refused {
     }
 
     /// Returns the stable error code used in the `code` field of error responses.
-    #[must_use]
     pub fn code(&self) -> &str {
         match self {
             Self::Stale { .. } => "verifier_stale",

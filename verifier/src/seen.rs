@@ -115,7 +115,6 @@ impl<T: Kept> Seen<T> {
 
 impl<T> Seen<T> {
     /// Creates a cache with `capacity` slots, rounded up to a power of two. Zero disables caching.
-    #[must_use]
     pub fn new(capacity: usize) -> Self {
         let sets = if capacity == 0 {
             0

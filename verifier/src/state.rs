@@ -241,7 +241,7 @@ mod tests {
     use crate::Settings;
     use crate::fixtures::{ManualClock, Signer, claims, fresh_core, session, settings};
     use crate::jwt::JwtError;
-    use std::sync::Mutex;
+    use parking_lot::Mutex;
     use std::sync::atomic::AtomicUsize;
 
     #[test]
@@ -278,7 +278,7 @@ mod tests {
         let core = Arc::new(fresh_core(&clock, &signer, wrong_settings));
         let state = VerifierState::new(
             core,
-            Arc::new(move |event: &Fact| sink.lock().unwrap().push(event.clone())),
+            Arc::new(move |event: &Fact| sink.lock().push(event.clone())),
         );
         let signed_jwt = signer.jwt(&claims(session(1), "ada", 5));
         for _ in 0..3 {
@@ -299,7 +299,7 @@ mod tests {
             }
         }
         assert_eq!(
-            *events.lock().unwrap(),
+            *events.lock(),
             [Fact::JwtRefused {
                 why: Refused::Invalid(JwtError::Issuer)
             }]
@@ -307,7 +307,7 @@ mod tests {
         state.report_jwt_rejection(&Refused::UnknownKey);
         clock.advance_ms(10_000);
         state.report_jwt_rejection(&Refused::Invalid(JwtError::Audience));
-        assert_eq!(events.lock().unwrap().len(), 3);
+        assert_eq!(events.lock().len(), 3);
     }
 
     #[test]

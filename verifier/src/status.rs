@@ -1,8 +1,9 @@
 //! Verifier status and counters.
 
 use crate::feed::Position;
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Verdict counters are sharded across cache lines to avoid contention.
 const SHARD_COUNT: usize = 16;
@@ -81,19 +82,15 @@ pub(crate) struct StatusSnapshot {
 
 impl FeedStatus {
     pub(crate) fn snapshot(&self) -> StatusSnapshot {
-        self.lock().clone()
+        self.snapshot.lock().clone()
     }
 
     pub(crate) fn update(&self, change: impl FnOnce(&mut StatusSnapshot)) {
-        change(&mut self.lock());
+        change(&mut self.snapshot.lock());
     }
 
     pub(crate) fn increment(counter: &AtomicU64, amount: usize) {
         counter.fetch_add(u64::try_from(amount).unwrap_or(u64::MAX), Ordering::Relaxed);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, StatusSnapshot> {
-        self.snapshot.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -11,7 +11,6 @@ pub struct Verified(pub(crate) Arc<CachedJwt>);
 
 impl Verified {
     /// The claims of the JWT.
-    #[must_use]
     pub fn claims(&self) -> &Claims {
         &self.0.claims
     }

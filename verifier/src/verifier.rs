@@ -32,9 +32,6 @@ impl Verifier {
     /// [`StaleMode::AskANode`](crate::StaleMode::AskANode): a stale verifier then calls a node and
     /// blocks the thread for a bounded time, so use [`verify_async`](Self::verify_async) in that
     /// mode.
-    ///
-    /// # Errors
-    /// See [`Refused`].
     pub fn verify(&self, jwt: &str) -> Result<Verified, Refused> {
         let result = self.0.state.verify(jwt);
         self.record_result(match (result, &self.0.follower.remote_checker) {
@@ -48,9 +45,6 @@ impl Verifier {
     /// Like [`verify`](Self::verify), but never blocks the thread. If the JWT specifies an unknown
     /// key, this method waits up to a second for the key instead of returning [`Refused::Stale`]
     /// immediately. The follower must be running.
-    ///
-    /// # Errors
-    /// See [`Refused`].
     pub async fn verify_async(&self, jwt: &str) -> Result<Verified, Refused> {
         let result = self.0.state.verify_async(jwt).await;
         self.record_result(match (result, &self.0.follower.remote_checker) {
@@ -112,14 +106,12 @@ impl Verifier {
     }
 
     /// Returns the keys, revocations, and lease.
-    #[must_use]
     #[doc(hidden)]
     pub fn core(&self) -> &Core {
         &self.0.state.core
     }
 
     /// The current status of the verifier.
-    #[must_use]
     pub fn status(&self) -> Status {
         self.0.state.status()
     }

@@ -10,11 +10,12 @@ use crate::Verified;
 use crate::core::Core;
 use crate::jwt::Claims;
 use crate::memory::{Ending, Revocation, Scope};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::oneshot;
 
 /// The maximum number of open watches. Additional watches end immediately with
@@ -272,7 +273,7 @@ impl Watches {
     }
 
     fn lock(&self) -> MutexGuard<'_, WatchList> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -25,7 +25,6 @@ use std::task::Context;
 impl Curfew {
     /// Returns the middleware for `App::wrap`. It doesn't require a login; handlers do that by
     /// taking a [`User`].
-    #[must_use]
     pub fn actix(&self) -> SessionMiddleware {
         SessionMiddleware(self.clone())
     }

@@ -23,7 +23,6 @@ use tower_service::Service;
 impl Curfew {
     /// Returns the layer for your outermost `Router`. It doesn't require a login; handlers do that
     /// by taking a [`User`].
-    #[must_use]
     pub fn layer(&self) -> SessionLayer {
         SessionLayer(self.clone())
     }

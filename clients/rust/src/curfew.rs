@@ -99,13 +99,11 @@ impl Curfew {
     }
 
     /// Returns the client, for operations such as revoking another user's sessions.
-    #[must_use]
     pub fn client(&self) -> &Client {
         &self.checker.client
     }
 
     /// Returns the verifier, for example to report its status in a health check.
-    #[must_use]
     pub fn verifier(&self) -> &Verifier {
         &self.checker.verifier
     }

@@ -109,26 +109,22 @@ pub struct EndReason {
 
 impl Error {
     /// Returns the category.
-    #[must_use]
     pub fn kind(&self) -> ErrorKind {
         self.kind
     }
 
     /// Returns the stable error code, such as `session_revoked`.
-    #[must_use]
     pub fn code(&self) -> &str {
         &self.code
     }
 
     /// Returns why the session ended, if a node rejected its credential. In a handler, use
     /// [`Session::end_reason`](crate::Session::end_reason), which also covers rejections from memory.
-    #[must_use]
     pub fn end_reason(&self) -> Option<&EndReason> {
         self.end_reason.as_deref()
     }
 
     /// Returns the HTTP status to send to your application's user.
-    #[must_use]
     pub fn status(&self) -> u16 {
         match self.kind {
             _ if self.location.is_some() && !self.delays_redirect => 303,

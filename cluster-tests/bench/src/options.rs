@@ -65,7 +65,6 @@ pub struct BenchOptions {
 }
 
 impl BenchOptions {
-    #[must_use]
     pub fn timeout(&self) -> Duration {
         let scale_seconds = if self.only.contains(&Benchmark::Scale) {
             self.scale_sessions() / 500

@@ -30,7 +30,6 @@ pub(crate) struct BenchmarkResult {
 
 impl BenchReport {
     /// Skipped benchmarks don't count as failures.
-    #[must_use]
     pub fn has_failed(&self) -> bool {
         let mut reasons = self
             .rows

@@ -36,7 +36,6 @@ pub(crate) fn parse_credentials(body: &str) -> Credentials {
 ///
 /// # Panics
 /// If `token` is not a refresh token.
-#[must_use]
 pub fn backdate_token(token: &str) -> String {
     let encoded = token.strip_prefix("cft_").expect("a token has a prefix");
     let mut bytes = URL_SAFE_NO_PAD

@@ -9,7 +9,6 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// `scripts/bench` makes this process a group leader, so that one signal reaches all of its
 /// children.
-#[must_use]
 pub fn is_process_group_leader() -> bool {
     getpgrp() == getpid()
 }

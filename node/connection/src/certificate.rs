@@ -43,10 +43,6 @@ pub enum CertificateError {
 impl Certificate {
     /// Parses a PEM certificate chain, with the server's own certificate first, and a PEM private
     /// key.
-    ///
-    /// # Errors
-    /// Fails if the certificate or key is malformed or of an unsupported type, or if the key does
-    /// not match the certificate.
     pub fn from_pem(certificates: &str, private_key: &str) -> Result<Self, CertificateError> {
         let invalid_pem = "contains damaged PEM data: copy the whole file again";
         let chain: Vec<_> = CertificateDer::pem_slice_iter(certificates.as_bytes())
@@ -72,7 +68,6 @@ impl Certificate {
     }
 
     /// Returns the expiration time, if it could be determined.
-    #[must_use]
     pub fn expires_at(&self) -> Option<Timestamp> {
         self.expires_at.map(timestamp_from_seconds)
     }
@@ -86,7 +81,6 @@ impl Certificate {
 
     /// Returns a warning and a suggested fix if the certificate is not yet valid, has expired, or
     /// expires soon.
-    #[must_use]
     pub fn validity_warning(&self, now: Timestamp) -> Option<String> {
         let valid_from = self.valid_from.map(timestamp_from_seconds);
         let expires_at = self.expires_at.map(timestamp_from_seconds);

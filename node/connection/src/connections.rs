@@ -10,10 +10,11 @@ use curfew_telemetry::names;
 use futures::future::{AbortHandle, Abortable};
 use futures::task::AtomicWaker;
 use metrics::{counter, gauge};
+use parking_lot::{Mutex, MutexGuard};
 use std::cmp::Reverse;
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Context;
 use std::time::Duration;
 
@@ -261,7 +262,7 @@ impl Connections {
     }
 
     fn lock(&self) -> MutexGuard<'_, OpenConnections> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock()
     }
 }
 
@@ -288,14 +289,12 @@ pub fn wake_soon(cx: &Context<'_>) {
 }
 
 /// Returns an empty charge that counts toward the current task's connection.
-#[must_use]
 pub fn charge() -> Charge {
     let account = CURRENT.try_with(|connection| connection.held_bytes.clone());
     account.map(Charge::to_account).unwrap_or_default()
 }
 
 /// Returns the total of the current connection's charges.
-#[must_use]
 pub fn held_bytes() -> usize {
     let bytes = CURRENT.try_with(|connection| connection.held_bytes.load(Ordering::Relaxed));
     bytes.unwrap_or(0)

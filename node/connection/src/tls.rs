@@ -7,9 +7,10 @@ use curfew_model::domain::{FailedHandshakes, Timestamp};
 use curfew_platform::clock::{Clock, wait};
 use curfew_telemetry::names;
 use metrics::{counter, gauge};
+use parking_lot::{Mutex, MutexGuard};
 use rustls::ServerConfig;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError, Weak};
+use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
@@ -60,7 +61,6 @@ impl IssuedCertificate {
         state.current = Some(certificate.clone());
     }
 
-    #[must_use]
     pub fn current(&self) -> Option<Certificate> {
         self.lock().current.clone()
     }
@@ -75,7 +75,7 @@ impl IssuedCertificate {
     }
 
     fn lock(&self) -> MutexGuard<'_, IssuedCertificateState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -88,16 +88,12 @@ pub type PlaintextResponse = fn(u8) -> Option<String>;
 pub struct HandshakeFailures(Arc<Mutex<Option<FailedHandshakes>>>);
 
 impl HandshakeFailures {
-    #[must_use]
     pub fn get(&self) -> Option<FailedHandshakes> {
-        self.0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.0.lock().clone()
     }
 
     fn record(&self, last_error: String) {
-        let mut failures = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failures = self.0.lock();
         *failures = Some(FailedHandshakes {
             count: failures.as_ref().map_or(0, |previous| previous.count) + 1,
             last_at: Timestamp(Clock::system().wall_ms()),

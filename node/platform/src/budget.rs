@@ -75,7 +75,6 @@ pub struct Charge {
 }
 
 impl Charge {
-    #[must_use]
     pub fn to_account(account: Arc<AtomicUsize>) -> Self {
         Self {
             bytes: 0,
@@ -83,7 +82,6 @@ impl Charge {
         }
     }
 
-    #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -101,7 +99,6 @@ impl Charge {
     }
 
     /// Raises the charge to `bytes` if the budget has room.
-    #[must_use]
     pub fn try_raise(&mut self, bytes: usize, purpose: Purpose) -> bool {
         if bytes <= self.bytes.max(FREE_BYTES) {
             return true;
@@ -110,15 +107,15 @@ impl Charge {
         // On an otherwise quiet node, one request may use the whole budget.
         let is_alone = others <= capacity() / 8 && bytes <= capacity();
         let has_room = is_alone || others + bytes <= share(purpose.for_size(bytes));
-        match has_room {
-            true => self.set(bytes),
-            false => WAS_SHORT.store(true, Relaxed),
+        if has_room {
+            self.set(bytes)
+        } else {
+            WAS_SHORT.store(true, Relaxed)
         }
         has_room
     }
 
     /// Raises the charge to `bytes` for a request, waiting briefly for room.
-    #[must_use]
     pub async fn raise(&mut self, bytes: usize) -> bool {
         if bytes <= self.bytes.max(FREE_BYTES) {
             return true;
@@ -140,19 +137,16 @@ impl Drop for Charge {
 }
 
 /// Returns the total of all charges.
-#[must_use]
 pub fn held() -> usize {
     HELD.load(Relaxed)
 }
 
 /// Returns the current size of the budget.
-#[must_use]
 pub fn capacity() -> usize {
     CAPACITY.load(Relaxed)
 }
 
 /// Whether the memory in use leaves less than the full budget.
-#[must_use]
 pub fn is_reduced() -> bool {
     capacity() < (LIMIT.load(Relaxed) / 4).min(CAPACITY_MAX_BYTES)
 }
@@ -162,20 +156,17 @@ fn share(purpose: Purpose) -> usize {
 }
 
 /// Whether connections should give their buffers back, which leaves room for bulk work.
-#[must_use]
 pub fn is_low() -> bool {
     held() > share(Purpose::Bulk) / 2
 }
 
 /// Returns how many bytes of writes may wait. A logout queues behind them, so they must take at most
 /// an eighth of a second at the current pace.
-#[must_use]
 pub fn write_queue_bytes() -> usize {
     (capacity() / 4).min(write_pace() / 8)
 }
 
 /// Returns how many bytes per second this node may apply, if its memory limits that.
-#[must_use]
 pub fn pace() -> Option<usize> {
     Some(PACE.load(Relaxed)).filter(|pace| *pace != usize::MAX)
 }
@@ -191,7 +182,6 @@ fn write_pace() -> usize {
 
 /// Returns how long to pause after applying entries. `applied` returns how many bytes of rows they
 /// wrote, and how long ago they were proposed.
-#[must_use]
 pub fn pause_after(applied: impl FnOnce() -> (usize, Duration)) -> Option<Duration> {
     let pace = Some(write_pace()).filter(|pace| *pace != usize::MAX)?;
     let (bytes, age) = applied();
@@ -210,9 +200,10 @@ fn plan(limit: usize, resident: usize, held: usize) -> (usize, usize) {
     // Charges are estimates, and some of their memory isn't resident yet.
     let capacity = (tight + held / 2).saturating_sub(resident);
     let capacity = capacity.clamp(limit / 64, limit / 4);
-    let pace = match resident < tight {
-        true => usize::MAX,
-        false => full.saturating_sub(resident) / PACE_HORIZON_SECONDS,
+    let pace = if resident < tight {
+        usize::MAX
+    } else {
+        full.saturating_sub(resident) / PACE_HORIZON_SECONDS
     };
     (
         capacity.min(CAPACITY_MAX_BYTES),
@@ -221,7 +212,6 @@ fn plan(limit: usize, resident: usize, held: usize) -> (usize, usize) {
 }
 
 /// Returns how many connections of this size the budget has room for.
-#[must_use]
 pub fn connections_max(bytes_each: usize) -> usize {
     match capacity() {
         CAPACITY_MAX_BYTES => usize::MAX,
@@ -241,9 +231,6 @@ pub fn measure() -> Option<usize> {
 }
 
 /// Starts the thread that keeps measuring.
-///
-/// # Errors
-/// Fails if the thread can't be started.
 pub fn start() -> io::Result<()> {
     let watch = || {
         let (clock, mut warned_at) = (Clock::system(), None);

@@ -24,7 +24,6 @@ pub struct Faults {
 
 impl Faults {
     /// Returns whether applying a command of this kind should panic.
-    #[must_use]
     pub fn should_panic(&self, kind: &str) -> bool {
         self.panicking_commands
             .iter()
@@ -32,7 +31,6 @@ impl Faults {
     }
 
     /// Returns whether decoding a command of this kind should fail.
-    #[must_use]
     pub fn should_fail_decoding(&self, kind: &str) -> bool {
         self.undecodable_commands
             .iter()
@@ -43,9 +41,6 @@ impl Faults {
 /// Reads the faults from the environment variables `CURFEW_FAULT_WALL_OFFSET_FILE`,
 /// `CURFEW_FAULT_PEERS` (`2=127.0.0.1:9001,3=127.0.0.1:9002`), `CURFEW_FAULT_PROTOCOL`,
 /// `CURFEW_FAULT_PANIC` (`Expire,Revoke`) and `CURFEW_FAULT_UNDECODABLE`.
-///
-/// # Errors
-/// If a value is malformed or fault injection is already enabled.
 pub fn enable() -> Result<(), String> {
     let faults = Faults {
         wall_offset_file: std::env::var_os("CURFEW_FAULT_WALL_OFFSET_FILE").map(PathBuf::from),

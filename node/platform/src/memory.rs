@@ -16,7 +16,6 @@ pub fn set_limit(bytes: u64) {
 
 /// Returns the configured limit, or else the lowest one of this process's cgroups and machine. A
 /// container can be resized, so this reads the limit on every call.
-#[must_use]
 pub fn limit() -> Option<u64> {
     let read = |path: &Path| std::fs::read_to_string(path).ok();
     let configured = CONFIGURED_LIMIT.get().copied();
@@ -24,14 +23,12 @@ pub fn limit() -> Option<u64> {
 }
 
 /// Returns the size of a cache or buffer that has `full_size` on a machine with ample memory.
-#[must_use]
 pub fn scale(full_size: usize) -> usize {
     let memory = LIMIT_AT_STARTUP.map_or(AMPLE_BYTES, |bytes| bytes.min(AMPLE_BYTES));
     (full_size as u128 * u128::from(memory)).div_ceil(AMPLE_BYTES.into()) as usize
 }
 
 /// Returns this process's resident memory, or `None` on platforms other than Linux.
-#[must_use]
 pub fn resident_bytes() -> Option<u64> {
     status_bytes("VmRSS:")
 }

@@ -43,7 +43,6 @@ pub struct WorkerCounts {
 
 /// Returns the default thread pool size: one thread per available core, if the open file limit
 /// allows it.
-#[must_use]
 pub fn default_workers() -> u64 {
     let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
     // Use the hard limit, because the process raises its soft limit to match.
@@ -61,7 +60,6 @@ fn worker_count(cores: u64, files: u64) -> u64 {
 
 impl ConnectionLimits {
     /// Divides an open file limit among the listeners. `api` and `redis` get equal shares.
-    #[must_use]
     pub fn from_file_limit(limit: usize, workers: WorkerCounts) -> Self {
         let admin = (limit / 16).clamp(CONNECTIONS_MIN, ADMIN_CONNECTIONS_MAX);
         let peer = (limit / 8).clamp(CONNECTIONS_MIN, PEER_CONNECTIONS_MAX);
@@ -82,7 +80,6 @@ impl ConnectionLimits {
 
     /// Computes the connection limits for this process. Logs a warning if its open file limit is
     /// too low.
-    #[must_use]
     pub fn for_current_process(workers: WorkerCounts) -> Self {
         let limit = limit();
         let connections = Self::from_file_limit(limit, workers);
@@ -115,7 +112,6 @@ impl ConnectionLimits {
 }
 
 /// Returns the connection limit for a verifier with the given number of worker threads.
-#[must_use]
 pub fn verifier_connection_limit(limit: usize, workers: usize) -> usize {
     limit
         .saturating_sub(VERIFIER_RESERVED_FILES + FILES_PER_WORKER * workers)
@@ -127,7 +123,6 @@ fn reserved_files(workers: WorkerCounts) -> usize {
 }
 
 /// Returns the current open file limit.
-#[must_use]
 pub fn limit() -> usize {
     getrlimit(Resource::Nofile)
         .current

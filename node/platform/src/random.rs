@@ -17,46 +17,38 @@ pub use rand::seed;
 ///
 /// # Panics
 /// If the operating system's RNG fails. The process cannot run securely without it.
-#[must_use]
 pub fn bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     rand::fill(&mut bytes).expect("the system RNG is available");
     bytes
 }
 
-#[must_use]
 pub fn command_id() -> CommandId {
     CommandId(bytes())
 }
 
-#[must_use]
 pub fn session_id() -> SessionId {
     SessionId(public_id())
 }
 
 /// Generates the 256 bits of a session token.
-#[must_use]
 pub fn token_bytes() -> [u8; 32] {
     bytes()
 }
 
-#[must_use]
 pub fn api_key_id() -> ApiKeyId {
     ApiKeyId(bytes())
 }
 
-#[must_use]
 pub fn invitation_id() -> InvitationId {
     InvitationId(bytes())
 }
 
-#[must_use]
 pub fn store_uuid() -> StoreUuid {
     StoreUuid(bytes())
 }
 
 /// Generates a nonzero cluster ID.
-#[must_use]
 pub fn cluster_id() -> ClusterId {
     loop {
         let id = u32::from_le_bytes(bytes());
@@ -67,19 +59,16 @@ pub fn cluster_id() -> ClusterId {
 }
 
 /// Generates a 16-byte, base64url-encoded nonce for a response to echo.
-#[must_use]
 pub fn nonce() -> String {
     URL_SAFE_NO_PAD.encode(bytes::<16>())
 }
 
 /// Generates a 16-byte, base64url-encoded request ID.
-#[must_use]
 pub fn request_id() -> String {
     URL_SAFE_NO_PAD.encode(public_id())
 }
 
 /// Returns 16 bytes for a non-secret ID, such as a JWT ID.
-#[must_use]
 pub fn public_id() -> [u8; 16] {
     ID_POOL.with_borrow_mut(IdPool::take)
 }

@@ -2,7 +2,6 @@
 
 /// Strips the byte order mark, whitespace, and quotes that editors and shells add. Returns `None`
 /// if nothing remains, which is equivalent to an unset variable.
-#[must_use]
 pub fn parse_value(text: &str) -> Option<&str> {
     let text = text.trim_matches(|c: char| c.is_whitespace() || "\u{feff}\"'".contains(c));
     (!text.is_empty()).then_some(text)

@@ -36,7 +36,6 @@ pub struct NodeRequest<'a> {
 
 impl NodeClient {
     /// Returns the addresses of the nodes. There is at least one.
-    #[must_use]
     pub fn nodes(&self) -> &[Arc<str>] {
         &self.http.nodes
     }

@@ -42,7 +42,6 @@ impl Trust {
 }
 
 /// Returns the usable certificates in `pem`, or `None` if there are none.
-#[must_use]
 pub fn ca_certificates(pem: &[u8]) -> Option<Vec<Certificate>> {
     // Strip any byte order mark. Otherwise the parser would not recognize the first line and would
     // skip the first certificate.
@@ -61,7 +60,6 @@ pub fn ca_certificates(pem: &[u8]) -> Option<Vec<Certificate>> {
 }
 
 /// Returns the TLS failure that caused an HTTP client error, if any.
-#[must_use]
 pub fn tls_fault(error: &(dyn std::error::Error + 'static)) -> Option<TlsFault> {
     find_rustls_error(error).map(|error| match error {
         Error::InvalidCertificate(error) => classify_certificate_error(error),

@@ -1,9 +1,10 @@
 //! Lets a rarely woken future share a task with a frequently woken one.
 
+use parking_lot::Mutex;
 use std::future::{Future, poll_fn};
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
 /// Polls `future` only after its own waker has fired. A plain `select!` would poll every branch for
@@ -19,7 +20,7 @@ pub(super) async fn poll_only_when_woken<T>(future: impl Future<Output = T>) -> 
     poll_fn(|context| {
         if !task_waker.will_wake(context.waker()) {
             task_waker.clone_from(context.waker());
-            *flag.task.lock().unwrap_or_else(PoisonError::into_inner) = task_waker.clone();
+            *flag.task.lock() = task_waker.clone();
         }
         if flag.is_woken.swap(false, Ordering::SeqCst) {
             future.as_mut().poll(&mut Context::from_waker(&waker))
@@ -38,11 +39,7 @@ struct FlagWaker {
 impl Wake for FlagWaker {
     fn wake(self: Arc<Self>) {
         self.is_woken.store(true, Ordering::SeqCst);
-        let task = self
-            .task
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
+        let task = self.task.lock().clone();
         task.wake();
     }
 }

@@ -5,9 +5,10 @@ use crate::Refused;
 use crate::core::Core;
 use crate::fixtures::{ManualClock, NOW_SECONDS, Signer, claims, session, settings};
 use crate::memory::Memory;
+use parking_lot::Mutex;
 use proptest::prelude::*;
 use serde_json::{Value, json};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 const CLUSTER: &str = "7f3ac210";
 
@@ -126,7 +127,7 @@ impl FeedScenario {
         let updates: Arc<Mutex<Vec<String>>> = Arc::default();
         let sink = updates.clone();
         let tracker = Tracker::with_callback(core.clone(), move |update| {
-            sink.lock().unwrap().push(format!("{update:?}"))
+            sink.lock().push(format!("{update:?}"))
         });
         let node = FeedServer {
             cluster: CLUSTER,
@@ -204,7 +205,6 @@ impl FeedScenario {
     fn has_update(&self, prefix: &str) -> bool {
         self.updates
             .lock()
-            .unwrap()
             .iter()
             .any(|update| update.starts_with(prefix))
     }

@@ -216,13 +216,11 @@ struct OpenStream {
 #[doc(hidden)]
 impl Tracker {
     /// Creates a tracker with no state. The caller must fetch the list first.
-    #[must_use]
     pub fn new(core: Arc<Core>) -> Self {
         Self::with_callback(core, |_| {})
     }
 
     /// Like [`new`](Self::new), but with a callback that is notified of each change immediately.
-    #[must_use]
     pub fn with_callback(
         core: Arc<Core>,
         on_update: impl FnMut(FeedUpdate<'_>) + Send + 'static,
@@ -257,9 +255,6 @@ impl Tracker {
 
     /// Processes a page of the list. Request the first page without a cursor, and each later page
     /// with the cursor from the previous one. After an error, restart from the first page.
-    ///
-    /// # Errors
-    /// See [`FeedError`].
     pub fn list(&mut self, body: &[u8]) -> Result<ListPage, FeedError> {
         let page = self.state.handle_page(body);
         if page.is_err() {
@@ -303,20 +298,17 @@ impl Tracker {
     }
 
     /// Whether the whole list must be fetched.
-    #[must_use]
     pub fn owes_list(&self) -> bool {
         self.state.required_list_index.is_some()
     }
 
     /// Whether the list must be fetched because the memory was full. A short delay may free
     /// capacity.
-    #[must_use]
     pub fn is_full(&self) -> bool {
         self.state.is_memory_full
     }
 
     /// How urgent an acknowledgement is now.
-    #[must_use]
     pub fn ack_due(&self) -> AckDue {
         self.state.ack_due()
     }
@@ -358,15 +350,11 @@ impl Tracker {
     }
 
     /// Stores the key set and returns the number of keys.
-    ///
-    /// # Errors
-    /// See [`KeysError`].
     pub fn jwks(&mut self, body: &[u8]) -> Result<usize, FeedError> {
         Ok(store_jwks(&self.state.core, body)?)
     }
 
     /// Returns the position to resume from, or `None` if the list must be fetched first.
-    #[must_use]
     pub fn position(&self) -> Option<&Position> {
         self.state
             .position
@@ -381,25 +369,21 @@ impl Tracker {
     }
 
     /// This verifier's subscriber ID on the open stream, once `hello` has arrived.
-    #[must_use]
     pub fn subscriber(&self) -> Option<&Arc<str>> {
         self.state.stream.as_ref().map(|stream| &stream.subscriber)
     }
 
     /// Returns the node's heartbeat interval, once `hello` has arrived.
-    #[must_use]
     pub fn heartbeat_ms(&self) -> Option<u64> {
         self.state.stream.as_ref().map(|stream| stream.heartbeat_ms)
     }
 
     /// Returns when the open stream last renewed the lease.
-    #[must_use]
     pub fn renewed(&self) -> Option<Reading> {
         self.state.stream.as_ref()?.renewed_at
     }
 
     /// Returns how long ago the node's clock was measured, or `None` without a valid measurement.
-    #[must_use]
     pub fn anchor_age_us(&self) -> Option<u64> {
         let now = self.state.core.reading();
         let sent_at = self.state.stream.as_ref()?.anchored_at?;

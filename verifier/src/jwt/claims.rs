@@ -38,7 +38,6 @@ pub struct Claims {
 
 impl Claims {
     /// Returns a claim by name, exactly as it appears in the JWT.
-    #[must_use]
     pub fn get(&self, name: &str) -> Option<&Value> {
         self.all.get(name)
     }

@@ -27,9 +27,6 @@ pub enum JsonError {
 }
 
 /// Parses a JSON object nested at most `depth_max` levels deep, including the outer object.
-///
-/// # Errors
-/// See [`JsonError`].
 pub fn object(bytes: &[u8], depth_max: usize) -> Result<Map<String, Value>, JsonError> {
     let errors = ErrorState::default();
     let mut reader = serde_json::Deserializer::from_slice(bytes);

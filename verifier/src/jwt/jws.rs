@@ -54,7 +54,6 @@ impl Header {
     }
 
     /// The header as received, in base64url.
-    #[must_use]
     pub fn text(&self) -> &str {
         &self.text
     }
@@ -83,18 +82,12 @@ impl fmt::Debug for Jws<'_> {
 
 impl<'a> Jws<'a> {
     /// Parses a JWT, which must have a `kid` and a `typ` of `at+jwt` (RFC 9068 section 4) or `JWT`.
-    ///
-    /// # Errors
-    /// See [`JwtError`].
     pub fn parse_jwt(text: &'a str) -> Result<Self, JwtError> {
         Self::parse_jwt_with_cache(text, |_| None)
     }
 
     /// Like [`parse_jwt`](Self::parse_jwt), but can reuse a cached header. All JWTs signed by a key
     /// have the same header.
-    ///
-    /// # Errors
-    /// See [`JwtError`].
     pub fn parse_jwt_with_cache(
         text: &'a str,
         lookup_header: impl FnOnce(&str) -> Option<&'a Header>,
@@ -114,9 +107,6 @@ impl<'a> Jws<'a> {
     }
 
     /// Parses a compact JWS.
-    ///
-    /// # Errors
-    /// See [`JwsError`].
     pub fn parse(text: &'a str) -> Result<Self, JwsError> {
         Self::parse_with_header_cache(text, |_| None)
     }
@@ -164,25 +154,21 @@ impl<'a> Jws<'a> {
     }
 
     /// Returns the parsed header.
-    #[must_use]
     pub fn header(&self) -> &Header {
         &self.header
     }
 
     /// Returns the key ID, which is never empty after [`parse_jwt`](Self::parse_jwt).
-    #[must_use]
     pub fn kid(&self) -> &Text {
         self.header.kid.as_ref().unwrap_or(&NO_KID)
     }
 
     /// The header's `alg` field.
-    #[must_use]
     pub fn alg(&self) -> &str {
         &self.header.alg
     }
 
     /// The decoded payload.
-    #[must_use]
     pub fn payload(&self) -> &[u8] {
         &self.payload
     }

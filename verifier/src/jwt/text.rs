@@ -24,7 +24,6 @@ impl Text {
     }
 
     /// Returns the text as a string slice.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         self.buffer.get(self.start..self.end).unwrap_or_default()
     }

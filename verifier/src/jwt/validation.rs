@@ -28,9 +28,6 @@ pub struct Expect<'a> {
 
 impl Expect<'_> {
     /// Checks the types and the values of the claims.
-    ///
-    /// # Errors
-    /// See [`JwtError`].
     pub fn check(&self, payload: &[u8], kid: impl Into<Text>) -> Result<Claims, JwtError> {
         self.check_buffer(payload.to_vec(), payload.len(), kid.into())
     }
@@ -120,7 +117,6 @@ impl Expect<'_> {
 
     /// Whether `exp` has passed, allowing for the leeway. As RFC 7519 section 4.1.4 requires, a JWT
     /// is rejected on or after that time.
-    #[must_use]
     pub fn has_expired(&self, claims: &Claims) -> bool {
         self.now_ms
             >= claims

@@ -55,9 +55,6 @@ enum PublicKey {
 
 impl VerifyingKey {
     /// Parses a JWK (RFC 7517), which must specify `alg`.
-    ///
-    /// # Errors
-    /// See [`JwkError`].
     pub fn from_jwk(jwk: &Jwk) -> Result<Self, JwkError> {
         let has_wrong_use = jwk
             .common

@@ -23,10 +23,10 @@ use crate::jwt::Claims;
 #[doc(hidden)]
 pub use capacity::Full;
 use capacity::{Capacity, Expiry};
+use parking_lot::{Mutex, MutexGuard};
 use sessions::{LastChange, SessionTable};
 pub(crate) use shards::FastHashBuilder;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering, fence};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use users::{UserHash, UserTable};
 use withdrawn_keys::WithdrawnKeys;
 
@@ -160,7 +160,6 @@ impl Default for Memory {
 #[doc(hidden)]
 impl Memory {
     /// Creates an empty memory that holds up to `max` revocations.
-    #[must_use]
     pub fn new(max: usize) -> Self {
         let capacity = Capacity {
             used: AtomicUsize::new(0),
@@ -240,7 +239,6 @@ impl Memory {
 
     /// Whether a JWT predates a session change that applies immediately. `false` does not mean that
     /// the JWT is valid.
-    #[must_use]
     pub fn has_changed(&self, claims: &Claims) -> bool {
         self.changes
             .get(&claims.session_id)
@@ -249,7 +247,6 @@ impl Memory {
 
     /// Returns the revocation that covers a JWT, if any. The proof of freshness must predate this
     /// call.
-    #[must_use]
     pub fn ends(&self, _proof: &Fresh, claims: &Claims) -> Option<Ending> {
         // Check the key first, because a withdrawn key makes even the session ID untrustworthy.
         if self.withdrawn_keys.contains(&claims.kid) {
@@ -293,7 +290,6 @@ impl Memory {
     /// Returns any known revocation that covers a JWT. A revoked session takes precedence over a
     /// withdrawn key. Because this method requires no proof of freshness, `None` does not mean that
     /// the JWT is valid. Use it to report a revocation, never to accept a JWT.
-    #[must_use]
     pub fn knows(&self, claims: &Claims) -> Option<Ending> {
         self.find_session_revocation(claims).or_else(|| {
             self.withdrawn_keys
@@ -383,20 +379,16 @@ impl Memory {
     }
 
     fn lock_for_write(&self) -> MutexGuard<'_, Vec<String>> {
-        self.write_lock
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.write_lock.lock()
     }
 
     /// Returns the number of entries. Cutoffs are merged into one entry per user, one per
     /// application, and one global entry.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.capacity.used.load(Ordering::Relaxed)
     }
 
     /// Whether the memory is empty.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

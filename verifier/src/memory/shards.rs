@@ -1,7 +1,7 @@
 //! A sharded table with one lock per shard, so that lookups rarely wait for updates.
 
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::hash::{BuildHasher, Hasher, RandomState};
-use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 pub(super) const SHARDS: usize = 64;
 
@@ -16,23 +16,17 @@ impl<T: Default> Default for Shards<T> {
 impl<T> Shards<T> {
     /// Read-locks the shard selected by `key_byte`.
     pub(super) fn read(&self, key_byte: u8) -> RwLockReadGuard<'_, T> {
-        self.0[usize::from(key_byte) % SHARDS]
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.0[usize::from(key_byte) % SHARDS].read()
     }
 
     /// Write-locks the shard selected by `key_byte`.
     pub(super) fn write(&self, key_byte: u8) -> RwLockWriteGuard<'_, T> {
-        self.0[usize::from(key_byte) % SHARDS]
-            .write()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.0[usize::from(key_byte) % SHARDS].write()
     }
 
     /// Write-locks each shard in turn.
     pub(super) fn write_each(&self) -> impl Iterator<Item = RwLockWriteGuard<'_, T>> {
-        self.0
-            .iter()
-            .map(|shard| shard.write().unwrap_or_else(PoisonError::into_inner))
+        self.0.iter().map(|shard| shard.write())
     }
 }
 

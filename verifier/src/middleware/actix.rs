@@ -37,7 +37,6 @@ pub struct Verify(Authenticator);
 
 impl Verify {
     /// Requires a JWT in `Authorization: Bearer` from every request.
-    #[must_use]
     pub fn new(verifier: Verifier) -> Self {
         Self(Authenticator::new(verifier))
     }

@@ -19,7 +19,6 @@ impl CrossSite {
     /// Requires that state-changing requests and WebSocket handshakes that carry the cookie come
     /// from the service's own pages, and returns 403 otherwise. The check uses `Sec-Fetch-Site`. If
     /// that header is absent, `Origin` must match the host.
-    #[must_use]
     pub fn refuse() -> Self {
         Self {
             trusted_origins: Some(Arc::new([])),
@@ -50,7 +49,6 @@ impl CrossSite {
     }
 
     /// Disables the check, for a service that has its own CSRF protection, such as form tokens.
-    #[must_use]
     pub fn allow() -> Self {
         Self {
             trusted_origins: None,
@@ -58,7 +56,6 @@ impl CrossSite {
     }
 
     /// Returns the trusted origins, in the form that browsers send.
-    #[must_use]
     #[doc(hidden)]
     pub fn trusted_origins(&self) -> &[String] {
         self.trusted_origins.as_deref().unwrap_or_default()

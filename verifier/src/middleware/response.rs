@@ -37,7 +37,6 @@ struct ProblemDocument<'a> {
 impl Answer {
     /// The response to a request without a token. The challenge has no error code because the
     /// client sent no credentials (RFC 6750, section 3.1).
-    #[must_use]
     pub fn missing() -> Self {
         Self::unauthorized(
             "token_missing",
@@ -48,13 +47,11 @@ impl Answer {
     }
 
     /// The response to a request whose token is malformed or ambiguous.
-    #[must_use]
     pub fn malformed(reason: Malformed) -> Self {
         Self::ambiguous(&reason.to_string())
     }
 
     /// The response to a request that contains valid tokens for two different users.
-    #[must_use]
     pub fn two_users() -> Self {
         Self::ambiguous(
             "the request has valid tokens of two users; log out one of them, or delete its cookie",
@@ -62,7 +59,6 @@ impl Answer {
     }
 
     /// The response to a cross-site request that carries the cookie.
-    #[must_use]
     pub fn cross_site() -> Self {
         let detail = "another site sent this request; if you trust that site, add its origin to CrossSite::refuse_except";
         Self {
@@ -93,7 +89,6 @@ impl Answer {
 
     /// The response when the verifier rejects the token or is stale. A stale verifier returns 503,
     /// never 401, because 401 would log out every user at each leader election.
-    #[must_use]
     pub fn refused(reason: &Refused) -> Self {
         let (title, detail) = title_and_detail(reason);
         let code = sanitized_code(reason);
@@ -162,13 +157,11 @@ impl Answer {
     }
 
     /// Returns the HTTP status: 400, 401, 403, or 503. Proxy responses use only 401 and 403.
-    #[must_use]
     pub fn status(&self) -> u16 {
         self.status
     }
 
     /// Returns the stable error code, which also appears in the body.
-    #[must_use]
     pub fn code(&self) -> &str {
         &self.code
     }
@@ -190,7 +183,6 @@ impl Answer {
     }
 
     /// Returns the problem document as JSON.
-    #[must_use]
     pub fn body(&self) -> String {
         let Self {
             status,

@@ -40,7 +40,6 @@ pub enum Malformed {
 
 impl Carrier {
     /// Reads the header only.
-    #[must_use]
     pub fn bearer() -> Self {
         Self::default()
     }

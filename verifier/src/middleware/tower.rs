@@ -35,7 +35,6 @@ pub struct VerifyLayer(Authenticator);
 
 impl VerifyLayer {
     /// Requires a JWT in `Authorization: Bearer` from every request.
-    #[must_use]
     pub fn new(verifier: Verifier) -> Self {
         Self(Authenticator::new(verifier))
     }

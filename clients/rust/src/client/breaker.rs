@@ -1,9 +1,9 @@
 //! A circuit breaker, which makes calls fail fast during a known outage.
 
+use crate::Error;
 use crate::error::warn;
-use crate::{Error, lock};
 use curfew_verifier::timeout;
-use std::sync::Mutex;
+use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{Mutex as AsyncMutex, MutexGuard};
@@ -35,7 +35,7 @@ impl Breaker {
     /// an open stream's background check could make a request fail after the nodes have recovered.
     pub(super) async fn admit(&self, now: Duration) -> Result<Option<MutexGuard<'_, ()>>, Error> {
         let count_at_arrival = self.probe_count.load(Ordering::Relaxed);
-        let was_slow = match &*lock(&self.last_failure) {
+        let was_slow = match &*self.last_failure.lock() {
             Some(failure) if now < failure.at + OUTAGE_TTL => failure.was_slow,
             _ => return Ok(None),
         };
@@ -44,7 +44,7 @@ impl Breaker {
         } else {
             timeout(PROBE_WAIT, self.probe.lock()).await
         };
-        let last_failure = lock(&self.last_failure);
+        let last_failure = self.last_failure.lock();
         let Some(failure) = &*last_failure else {
             return Ok(None);
         };
@@ -59,12 +59,12 @@ impl Breaker {
     }
 
     pub(super) fn record_response(&self) {
-        *lock(&self.last_failure) = None;
+        *self.last_failure.lock() = None;
     }
 
     pub(super) fn record_failure(&self, at: Duration, was_slow: bool, error: &Error) {
         let reason = format!("no node is available: {error}");
-        let mut last_failure = lock(&self.last_failure);
+        let mut last_failure = self.last_failure.lock();
         if last_failure.is_none() {
             warn(&reason);
         }

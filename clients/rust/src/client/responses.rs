@@ -110,7 +110,6 @@ pub struct Secret(String);
 
 impl Secret {
     /// Returns the credential.
-    #[must_use]
     pub fn expose(&self) -> &str {
         &self.0
     }

@@ -1,10 +1,10 @@
 //! The threads that own the connections to nodes. On an application's own runtime, a pooled
 //! connection would stall every caller whenever the worker that opened it was blocked.
 
-use crate::{Error, lock};
+use crate::Error;
+use parking_lot::Mutex;
 use std::future::poll_fn;
 use std::pin::pin;
-use std::sync::Mutex;
 use std::thread::available_parallelism;
 use tokio::runtime::{Builder, Handle, Runtime};
 
@@ -13,7 +13,7 @@ const CORES_PER_THREAD: usize = 4;
 /// Returns the runtime that all clients in the process share.
 pub(super) fn shared() -> Result<Handle, Error> {
     static RUNTIME: Mutex<Option<Runtime>> = Mutex::new(None);
-    let mut slot = lock(&RUNTIME);
+    let mut slot = RUNTIME.lock();
     if let Some(runtime) = &*slot {
         return Ok(runtime.handle().clone());
     }

@@ -4,13 +4,13 @@ use super::breaker::Breaker;
 use super::request_scope::RequestScope;
 use super::runtime;
 use crate::error::SupersededBy;
-use crate::{BoxFuture, Error, ErrorKind, lock};
+use crate::{BoxFuture, Error, ErrorKind};
 use curfew_verifier::clock::{Clock as _, SystemClock};
 use curfew_verifier::feed::Position;
 use curfew_verifier::{Builder, Loss, NodeClient, NodeRequest, TlsFault, jitter, nonce, sleep};
+use parking_lot::Mutex;
 use serde::Deserialize as _;
 use serde_json::Value;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -118,7 +118,9 @@ impl Transport for Failover {
     ) -> BoxFuture<'a, Result<Value, Error>> {
         request.header = match access {
             Access::Write => Some(("idempotency-key", nonce())),
-            Access::Read => lock(&self.position)
+            Access::Read => self
+                .position
+                .lock()
                 .as_ref()
                 .map(|position| ("curfew-position", position.to_string())),
         };
@@ -287,14 +289,14 @@ impl Failover {
                     matches!(status, 410 | 500 | 504) || error.code() == "unexpected_response";
                 if error.code() == "position_ahead" && call.access == Access::Read {
                     // The cluster was restored from a backup that predates the latest write.
-                    *lock(&self.position) = None;
+                    *self.position.lock() = None;
                     call.request.header = None;
                 }
                 return Err(error);
             }
         };
         if let Some(new) = response.position {
-            let mut latest = lock(&self.position);
+            let mut latest = self.position.lock();
             if latest
                 .as_ref()
                 .is_none_or(|old| old.cluster != new.cluster || old.index < new.index)

@@ -3,11 +3,12 @@
 use super::cache::{Cache, TokenHash};
 use super::jwt::Jwt;
 use super::schedule::{self, DueTime};
-use crate::{Client, ErrorKind, lock};
+use crate::{Client, ErrorKind};
 use curfew_verifier::Verifier;
+use parking_lot::Mutex;
 use serde_json::json;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 
 const SHARDS: usize = 32;
 const SESSIONS_PER_SHARD_MAX: usize = 4_096;
@@ -38,7 +39,7 @@ impl BearerActivity {
         let id = jwt.claims.session_id.0;
         let mut key = TokenHash::default();
         key[..id.len()].copy_from_slice(&id);
-        let mut shard = lock(&self.due[usize::from(id[0]) % SHARDS]);
+        let mut shard = self.due[usize::from(id[0]) % SHARDS].lock();
         if let Some(due) = shard.get(&key) {
             return due.claim(now_ms).then(|| due.clone());
         }

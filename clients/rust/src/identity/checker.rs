@@ -8,12 +8,13 @@ use super::schedule::{self, Trigger};
 use crate::client::SessionResponse;
 use crate::client::trace::Trace;
 use crate::error::warn;
-use crate::{Client, EndReason, Error, ErrorKind, lock};
+use crate::{Client, EndReason, Error, ErrorKind};
 use curfew_verifier::jwt::{Claims, last_change_index};
 use curfew_verifier::memory::{Change, Revocation, Scope};
 use curfew_verifier::{Refused, SessionId, StaleMode, Verified, Verifier};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
-use std::sync::{Arc, Mutex, Once, Weak};
+use std::sync::{Arc, Once, Weak};
 use tokio::sync::{OnceCell, Semaphore};
 
 const JWT_CACHE_MAX_BYTES: usize = 128 * 1024 * 1024;
@@ -123,7 +124,7 @@ impl Checker {
             .decode(response)
             .ok_or_else(|| Error::wrong_audience(&response.session.audience))?;
         jwt.schedule(&response.session, Trigger::Request, self.now_ms());
-        lock(&self.caches).insert_jwt(hash(token), &jwt);
+        self.caches.lock().insert_jwt(hash(token), &jwt);
         Ok(jwt)
     }
 
@@ -165,7 +166,7 @@ impl Checker {
 
     /// Makes the next check of this token ask a node.
     pub(crate) fn forget(&self, token: &str) {
-        lock(&self.caches).jwts.remove(&hash(token));
+        self.caches.lock().jwts.remove(&hash(token));
     }
 
     pub(crate) fn audience(&self) -> Option<&str> {
@@ -195,13 +196,13 @@ impl Checker {
     }
 
     fn cached_jwt(&self, key: &TokenHash) -> Option<Arc<Jwt>> {
-        lock(&self.caches).jwts.get(key).cloned()
+        self.caches.lock().jwts.get(key).cloned()
     }
 
     /// Returns `Ok(None)` if only a node can check the token.
     fn find_cached(self: &Arc<Self>, token: &str, trigger: Trigger) -> CheckResult {
         let key = &hash(token);
-        let caches = lock(&self.caches);
+        let caches = self.caches.lock();
         let Some(jwt) = caches.jwts.get(key).cloned() else {
             return match caches.rejections.get(key) {
                 Some((error, until_ms)) if self.boot_ms() < *until_ms => Err(error.clone()),
@@ -242,7 +243,7 @@ impl Checker {
         let key = &hash(token);
         match self.cached_jwt(key) {
             Some(jwt) if !jwt.due(Trigger::Handler).claim(self.now_ms()) => {}
-            None if lock(&self.caches).rejections.get(key).is_some() => return false,
+            None if self.caches.lock().rejections.get(key).is_some() => return false,
             jwt => self.renew_in_background(token, jwt, Trigger::Handler),
         }
         true
@@ -318,7 +319,7 @@ impl Checker {
     /// Shares one call among concurrent requests.
     async fn renew_shared(&self, token: &str, trigger: Trigger) -> CheckResult {
         let key = hash(token);
-        let renewal = lock(&self.caches).join_renewal(key, trigger);
+        let renewal = self.caches.lock().join_renewal(key, trigger);
         let mut is_owner = false;
         let result = renewal.get_or_init(|| {
             is_owner = true;
@@ -343,7 +344,7 @@ impl Checker {
         if let (Some(jwt), Err(error)) = (&previous, &result) {
             self.record_rejection(&jwt.claims, error);
         }
-        let mut caches = lock(&self.caches);
+        let mut caches = self.caches.lock();
         // Don't overwrite the result of a concurrent change.
         let is_unchanged =
             caches.jwts.get(&key).map(Arc::as_ptr) == previous.as_ref().map(Arc::as_ptr);

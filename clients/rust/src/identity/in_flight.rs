@@ -1,8 +1,9 @@
 //! Keeps the JWTs of slow handlers current, with one task for all requests.
 
-use crate::{Client, lock};
+use crate::Client;
 use curfew_verifier::sleep;
-use std::sync::{Arc, Mutex, Weak};
+use parking_lot::Mutex;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
@@ -26,7 +27,7 @@ impl InFlight {
         client: &Client,
         renew: impl Fn(&str) -> bool + Send + 'static,
     ) {
-        let mut handlers = lock(&self.0);
+        let mut handlers = self.0.lock();
         // Reusing the slot of a finished request keeps the list short between sweeps.
         let _finished = handlers.tokens.pop_if(|last| last.strong_count() == 0);
         handlers.tokens.push(Arc::downgrade(token));
@@ -44,9 +45,9 @@ impl InFlight {
 async fn sweep(shared: Arc<Mutex<Handlers>>, renew: impl Fn(&str) -> bool) {
     loop {
         sleep(SWEEP_INTERVAL).await;
-        let mut tokens = std::mem::take(&mut lock(&shared).tokens);
+        let mut tokens = std::mem::take(&mut shared.lock().tokens);
         tokens.retain(|token| token.upgrade().is_some_and(|token| renew(&token)));
-        let mut handlers = lock(&shared);
+        let mut handlers = shared.lock();
         handlers.tokens.append(&mut tokens);
         if handlers.tokens.is_empty() {
             handlers.sweeper = None;

@@ -81,20 +81,17 @@ impl StepUp {
 
 impl User {
     /// Returns the user's ID.
-    #[must_use]
     pub fn id(&self) -> &str {
         self.jwt.claims.user_id.as_str()
     }
 
     /// Returns the session's ID, which is not a secret.
-    #[must_use]
     pub fn session_id(&self) -> SessionId {
         self.jwt.claims.session_id
     }
 
     /// Returns the claims, including the changes that this request has made with
     /// [`Session::change`](crate::Session::change). To read one, call `user.claims().get("role")`.
-    #[must_use]
     pub fn claims(&self) -> &Claims {
         &self.successors.latest(&self.jwt, |_| None).claims
     }
@@ -103,7 +100,6 @@ impl User {
     ///
     /// If the request has a session token, the JWT is renewed in the background for as long as this
     /// value exists, so call this method again for each use.
-    #[must_use]
     pub fn jwt(&self) -> &str {
         let replace = |jwt: &Jwt| self.checker.find_successor(&self.credential, jwt);
         &self.successors.latest(&self.jwt, replace).encoded
@@ -111,13 +107,11 @@ impl User {
 
     /// Returns the session token, for clients that don't use cookies, or `None` if the request has
     /// only a JWT. Don't log it.
-    #[must_use]
     pub fn session_token(&self) -> Option<&str> {
         is_session_token(&self.credential).then_some(&*self.credential)
     }
 
     /// Returns the staff member who is impersonating the user, if any.
-    #[must_use]
     pub fn actor(&self) -> Option<&str> {
         self.claims().get("act")?["sub"].as_str()
     }

@@ -8,11 +8,12 @@ mod record;
 mod validation;
 
 use crate::client::transport::{Access, Transport};
-use crate::{BoxFuture, Client, Curfew, Error, Login, lock};
+use crate::{BoxFuture, Client, Curfew, Error, Login};
 use cluster::Cluster;
 use curfew_verifier::NodeRequest;
+use parking_lot::Mutex;
 use serde_json::Value;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
@@ -42,13 +43,11 @@ pub struct Fake {
 
 impl Fake {
     /// Creates an empty cluster.
-    #[must_use]
     pub fn new() -> Self {
         Self::with_audience("curfew")
     }
 
     /// Creates an empty cluster for an application with this audience, which must not be empty.
-    #[must_use]
     pub fn with_audience(audience: &str) -> Self {
         let cluster = Cluster::new(audience);
         let verifier = cluster.issuer.verifier.clone();
@@ -60,7 +59,6 @@ impl Fake {
     }
 
     /// Returns the connection to pass to your application.
-    #[must_use]
     pub fn curfew(&self) -> Curfew {
         self.curfew.clone()
     }
@@ -69,9 +67,10 @@ impl Fake {
     ///
     /// # Panics
     /// Fails the test if a node would reject the login, for example for a reserved claim.
-    #[must_use]
     pub fn login(&self, login: Login) -> (&'static str, String) {
-        let response = lock(&self.cluster)
+        let response = self
+            .cluster
+            .lock()
             .start(&login.body)
             .expect("a node would reject this login");
         let token = response["session_token"].as_str().unwrap_or_default();
@@ -80,24 +79,23 @@ impl Fake {
 
     /// Moves the clock forward, so that JWTs and sessions expire and factors age.
     pub fn advance(&self, duration: Duration) {
-        lock(&self.cluster).issuer.advance(duration);
+        self.cluster.lock().issuer.advance(duration);
     }
 
     /// Sets the policy's `session_ttl_max_seconds`, which is 30 days by default.
     pub fn set_ttl_max(&self, ttl: Duration) {
-        lock(&self.cluster).ttl_max_seconds = ttl.as_secs();
+        self.cluster.lock().ttl_max_seconds = ttl.as_secs();
     }
 
     /// Starts or ends an outage. This advances the clock by two seconds.
     pub fn set_available(&self, is_available: bool) {
-        lock(&self.cluster).issuer.is_available = is_available;
+        self.cluster.lock().issuer.is_available = is_available;
         self.advance(Duration::from_millis(issuer::LEASE_MS));
     }
 
     /// Returns the number of calls that the cluster has received.
-    #[must_use]
     pub fn calls(&self) -> u64 {
-        lock(&self.cluster).calls
+        self.cluster.lock().calls
     }
 }
 
@@ -118,7 +116,7 @@ impl Transport for Mutex<Cluster> {
         _: Access,
     ) -> BoxFuture<'a, Result<Value, Error>> {
         Box::pin(async move {
-            let response = lock(self).respond(&request);
+            let response = self.lock().respond(&request);
             // Let other requests run, as they would while a response crosses the network.
             tokio::task::yield_now().await;
             response

@@ -2,7 +2,6 @@
 //! authenticates a user.
 
 use super::session::{Context, NewBrowserId};
-use crate::lock;
 use curfew_verifier::nonce;
 
 const MAX_AGE_SECONDS: i64 = 365 * 86_400;
@@ -17,7 +16,7 @@ impl Context {
         if !self.may_use_browser_id() {
             return None;
         }
-        let new = lock(&self.state).browser.as_ref().map(|new| new.id.clone());
+        let new = self.state.lock().browser.as_ref().map(|new| new.id.clone());
         new.or_else(|| Some(self.cookies.find_browser(&self.request)?.1.to_owned()))
     }
 
@@ -44,7 +43,7 @@ impl Context {
         if self.may_use_browser_id() {
             let max_age = is_persistent.then_some(MAX_AGE_SECONDS);
             let cookie = self.cookies.issue_browser(&self.request, &id, max_age);
-            lock(&self.state).browser = Some(NewBrowserId { id, cookie });
+            self.state.lock().browser = Some(NewBrowserId { id, cookie });
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::session::{DataState, Session};
 use crate::client::data::{Entries, KeyChanges};
-use crate::{Error, ErrorKind, User, lock};
+use crate::{Error, ErrorKind, User};
 use curfew_verifier::{jitter, sleep};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -31,7 +31,6 @@ pub struct SessionData<'a>(&'a Session);
 
 impl Session {
     /// Returns the session's data. A request that doesn't use it makes no call for it.
-    #[must_use]
     pub fn data(&self) -> SessionData<'_> {
         SessionData(self)
     }
@@ -131,7 +130,7 @@ impl SessionData<'_> {
             context.check(bearer).await?;
         }
         if user.is_none() && context.browser_id().is_some() {
-            lock(&context.state).has_anonymous_data = true;
+            context.state.lock().has_anonymous_data = true;
         }
         Ok(user)
     }

@@ -7,7 +7,7 @@ use crate::client::request_scope::within;
 use crate::client::{BROWSER_COOKIE, Secret, SessionResponse};
 use crate::identity::checker::is_session_token;
 use crate::identity::jwt::Jwt;
-use crate::{Change, Error, ErrorKind, Login, Revoke, User, lock};
+use crate::{Change, Error, ErrorKind, Login, Revoke, User};
 use curfew_verifier::{SessionId, nonce};
 use serde_json::json;
 use std::net::IpAddr;
@@ -96,7 +96,7 @@ impl Session {
         }
         let token = response.session_token.as_ref().map_or("", Secret::expose);
         let user = context.new_user(token, context.checker.store(token, &response)?, true);
-        lock(&context.state).set_user(Ok(user.clone()));
+        context.state.lock().set_user(Ok(user.clone()));
         context.set_cookie(token, &response)?;
         Ok(user)
     }
@@ -290,7 +290,7 @@ impl Context {
             successors: old.successors.clone(),
             ..self.new_user(credential, jwt, old.uses_cookie)
         };
-        lock(&self.state).set_user(Ok(user.clone()));
+        self.state.lock().set_user(Ok(user.clone()));
         user
     }
 
@@ -360,7 +360,7 @@ impl Context {
 
     /// Includes a token that was issued during this request.
     async fn presented_cookies(&self) -> Result<Vec<Presented>, Error> {
-        let user = lock(&self.state).user.clone().and_then(Result::ok);
+        let user = self.state.lock().user.clone().and_then(Result::ok);
         let mut tokens = Vec::from_iter(user.as_ref().and_then(User::session_token));
         tokens.extend(
             self.cookies
@@ -418,14 +418,14 @@ impl Context {
     }
 
     fn clear_user(&self) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.user = Some(Err(Error::missing_token()));
         state.set_cookie = self.cookies.delete(&self.request);
     }
 
     fn set_cookie(&self, token: &str, response: &SessionResponse) -> Result<(), Error> {
         self.ensure_cookie_is_writable()?;
-        lock(&self.state).set_cookie = Some(self.cookies.issue(
+        self.state.lock().set_cookie = Some(self.cookies.issue(
             &self.request,
             token,
             &response.session,

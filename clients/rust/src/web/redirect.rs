@@ -26,7 +26,6 @@ pub struct ReturnPath(String);
 
 impl ReturnPath {
     /// Returns the path, including its query string.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -1,7 +1,7 @@
 //! Adds the cookie to a response, and keeps personal responses out of caches.
 
 use super::session::Session;
-use crate::{User, lock};
+use crate::User;
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ impl Session {
     /// `own_clones` is the number of clones of the session that the middleware accounts for.
     pub(crate) fn finish(&self, headers: &mut impl Headers, own_clones: usize) -> Option<User> {
         let context = &self.0;
-        let mut state = lock(&context.state);
+        let mut state = context.state.lock();
         state.has_responded = true;
         // A stream or a task may have kept the user or the session.
         if Arc::strong_count(context) > own_clones

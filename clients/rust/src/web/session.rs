@@ -10,13 +10,14 @@ use crate::client::request_scope::{RequestScope, within};
 use crate::client::trace::Trace;
 use crate::identity::checker::{CheckResult, Checker, is_session_token};
 use crate::identity::jwt::Jwt;
-use crate::{EndReason, Error, ErrorKind, User, lock};
+use crate::{EndReason, Error, ErrorKind, User};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::fmt;
 use std::future::poll_fn;
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use tokio::sync::{Mutex as AsyncMutex, MutexGuard};
 
 /// The reason that nodes record when a login replaces a session.
@@ -177,7 +178,6 @@ impl Session {
 
     /// Returns the client's address, which a [trusted proxy](crate::Curfew::with_trusted_proxies)
     /// may have reported. In axum, it requires `into_make_service_with_connect_info`.
-    #[must_use]
     pub fn client_address(&self) -> Option<IpAddr> {
         match &self.0.site {
             Some(site) => site.proxies.client_address(&self.0.request),
@@ -216,7 +216,7 @@ impl Session {
     }
 
     async fn identify_once(&self) -> Result<User, Error> {
-        if let Some(result) = &lock(&self.0.state).user {
+        if let Some(result) = &self.0.state.lock().user {
             return result.clone();
         }
         let result = self
@@ -224,7 +224,7 @@ impl Session {
             .identify()
             .await
             .map_err(|error| self.0.add_redirect(error));
-        let mut state = lock(&self.0.state);
+        let mut state = self.0.state.lock();
         if let Some(concurrent) = &state.user {
             return concurrent.clone();
         }
@@ -242,7 +242,7 @@ impl Session {
         let polled = poll_fn(move |context| {
             let output = handler.as_mut().poll(context);
             if output.is_pending() && !std::mem::replace(&mut has_waited, true) {
-                lock(&self.0.state).mark_long_lived();
+                self.0.state.lock().mark_long_lived();
             }
             output
         });
@@ -254,7 +254,7 @@ impl Context {
     /// Attributes a write to this request, even if the handler has moved it to another task. After
     /// the response, a write comes from a WebSocket or a stream, and belongs to no request.
     pub(super) fn in_scope<F: Future>(&self, write: F) -> impl Future<Output = F::Output> {
-        let has_responded = lock(&self.state).has_responded;
+        let has_responded = self.state.lock().has_responded;
         within((!has_responded).then_some(self.scope), write)
     }
 
@@ -264,7 +264,7 @@ impl Context {
     }
 
     pub(super) fn ensure_cookie_is_writable(&self) -> Result<(), Error> {
-        if lock(&self.state).has_responded {
+        if self.state.lock().has_responded {
             let message = "the cookie cannot be set; change the session before the handler returns";
             return Err(Error::new(ErrorKind::Invalid, "response_begun", message));
         }
@@ -339,7 +339,7 @@ impl Context {
             && error.has_session_ended()
             && Box::pin(self.may_delete_cookie(error)).await
         {
-            lock(&self.state).delete_until_ms =
+            self.state.lock().delete_until_ms =
                 Some(self.checker.boot_ms() + DELETION_HANDLER_MAX_MS);
         }
         cookie_user

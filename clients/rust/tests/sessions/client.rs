@@ -7,8 +7,9 @@ use curfew_sessions::verifier::{self, BuildError, Loss, SessionId, TlsFault, Ver
 use curfew_sessions::{
     Builder, Change, ChangeSessions, Client, Error, ErrorKind, Login, Revoke, Selector, Session,
 };
+use parking_lot::Mutex;
 use serde_json::{Value, json};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 type Requests = Arc<Mutex<Vec<HeaderMap>>>;
 
@@ -19,7 +20,7 @@ async fn start_nodes(responses: &[(u16, &'static str)]) -> (verifier::Builder, R
     for &(status, code) in responses {
         let requests = requests.clone();
         let respond = move |headers: HeaderMap, _body: String| async move {
-            requests.lock().expect("not poisoned").push(headers);
+            requests.lock().push(headers);
             let body =
                 json!({"code": code, "detail": "no changes were made", "revoked": 1}).to_string();
             let status = StatusCode::from_u16(status).expect("the status is valid");
@@ -48,7 +49,7 @@ async fn retries_share_an_idempotency_key_and_reads_follow_writes() {
     let (settings, requests) = start_nodes(&[(504, "outcome_unknown"), (200, "")]).await;
     let client = Client::new(&settings).unwrap();
     let take_keys = || {
-        let requests = std::mem::take(&mut *requests.lock().unwrap());
+        let requests = std::mem::take(&mut *requests.lock());
         Vec::from_iter(
             requests
                 .iter()
@@ -64,7 +65,7 @@ async fn retries_share_an_idempotency_key_and_reads_follow_writes() {
         .request::<Value>("GET", "/", Value::Null)
         .await
         .unwrap();
-    assert_eq!(requests.lock().unwrap()[0]["curfew-position"], "abc.7");
+    assert_eq!(requests.lock()[0]["curfew-position"], "abc.7");
 }
 
 #[actix_web::test]
@@ -91,7 +92,7 @@ async fn calls_carry_the_valid_trace_headers_of_their_request() {
             .insert_header(("x-request-id", id));
         call_service(&app, request.to_request()).await;
         // The verifier's requests have no body, and belong to no handler.
-        let (calls, background): (Vec<_>, Vec<_>) = std::mem::take(&mut *requests.lock().unwrap())
+        let (calls, background): (Vec<_>, Vec<_>) = std::mem::take(&mut *requests.lock())
             .into_iter()
             .partition(|headers| headers.contains_key("content-type"));
         assert_eq!(calls.len(), 2);
@@ -137,15 +138,15 @@ async fn known_outage_is_not_retried() {
     let (settings, requests) = start_nodes(&[(503, "node_stale")]).await;
     let client = Client::new(&settings).unwrap();
     client.authenticate("token").await.unwrap_err();
-    requests.lock().unwrap().clear();
+    requests.lock().clear();
     for result in futures::future::join_all((0..20).map(|_| client.authenticate("token"))).await {
         assert_eq!(result.unwrap_err().kind(), ErrorKind::Unavailable);
     }
-    assert!(requests.lock().unwrap().len() < 20);
-    requests.lock().unwrap().clear();
+    assert!(requests.lock().len() < 20);
+    requests.lock().clear();
     let error = client.start(Login::new("ada")).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Unavailable);
-    assert!(requests.lock().unwrap().len() <= 1);
+    assert!(requests.lock().len() <= 1);
 }
 
 #[tokio::test]
@@ -228,7 +229,7 @@ async fn misused_builders_send_nothing() {
             assert_eq!(error.code(), "invalid_field");
         }
     }
-    assert!(requests.lock().unwrap().is_empty());
+    assert!(requests.lock().is_empty());
 }
 
 #[tokio::test]
@@ -237,12 +238,12 @@ async fn replacing_an_object_is_conditional_and_retried() {
     let patches = Arc::new(Mutex::new(Vec::<(HeaderMap, Value)>::new()));
     let (seen_by_read, seen_by_write) = (patches.clone(), patches.clone());
     let read = move || async move {
-        let count = seen_by_read.lock().unwrap().len();
+        let count = seen_by_read.lock().len();
         let key = ["old", "new"][count];
         json!({"session": {"version": count, "claims": {"roles": {key: true}}}}).to_string()
     };
     let write = move |headers: HeaderMap, body: String| async move {
-        let mut patches = seen_by_write.lock().unwrap();
+        let mut patches = seen_by_write.lock();
         patches.push((headers, serde_json::from_str(&body).unwrap()));
         match patches.len() {
             1 => (
@@ -261,7 +262,7 @@ async fn replacing_an_object_is_conditional_and_retried() {
     let change = Change::new().claim("roles", json!({}));
     let error = client.change(SessionId([1; 16]), change).await.unwrap_err();
     assert_eq!(error.code(), "session_ended");
-    let (headers, body) = patches.lock().unwrap().pop().unwrap();
+    let (headers, body) = patches.lock().pop().unwrap();
     assert_eq!(headers["if-match"], "\"1\"");
     assert_eq!(body, json!({"claims": {"roles": {"new": null}}}));
 }
@@ -279,7 +280,7 @@ async fn blocked_worker_does_not_stall_another() {
         });
     };
     tokio::task::spawn_blocking(run_workers).await.unwrap();
-    assert_eq!(requests.lock().unwrap().len(), 3);
+    assert_eq!(requests.lock().len(), 3);
 }
 
 #[tokio::test]
@@ -298,7 +299,7 @@ async fn rejected_api_key_is_reloaded_and_tried_once() {
         for _ in 0..2 {
             assert_eq!(client.authenticate("token").await.unwrap_err().code(), code);
         }
-        let requests = requests.lock().unwrap();
+        let requests = requests.lock();
         let keys = requests
             .iter()
             .map(|headers| &headers["authorization"].to_str().unwrap()["Bearer ".len()..]);
@@ -311,7 +312,7 @@ async fn long_operation_is_awaited_while_it_makes_progress() {
     let received = Requests::default();
     let requests = received.clone();
     let respond = move |headers: HeaderMap, _body: String| async move {
-        let mut requests = requests.lock().expect("not poisoned");
+        let mut requests = requests.lock();
         requests.push(headers);
         // With the usual backoff, this many attempts would exceed the timeout.
         let status = if requests.len() < 100 { 504 } else { 200 };
@@ -325,7 +326,7 @@ async fn long_operation_is_awaited_while_it_makes_progress() {
     let client = Client::new(&Verifier::builder().nodes([url]).api_key("cfk_secret")).unwrap();
     let revoke = Revoke::matching(Selector::tag("org:acme"));
     assert_eq!(client.revoke(revoke).await.unwrap().revoked, 100);
-    let requests = received.lock().unwrap();
+    let requests = received.lock();
     assert_eq!(
         requests[0]["idempotency-key"],
         requests[99]["idempotency-key"]

@@ -32,7 +32,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 const CLIENTS: u64 = 64;
 
 /// Runs the selected benchmarks, continuing after failures. Prints progress to standard error.
-#[must_use]
 pub fn measure(options: &BenchOptions) -> BenchReport {
     let progress = ProgressPrinter::start();
     let bench = Bench { options, progress };

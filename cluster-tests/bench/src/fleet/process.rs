@@ -4,10 +4,11 @@ use super::history::{FleetStatus, History, KillEvent};
 use crate::child_process::raise_open_file_limit;
 use cluster_tests::clock::{now_us, sleep};
 use curfew_verifier::Verifier;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::error::Error;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Runtime;
 
@@ -30,9 +31,6 @@ struct ObservedVerifier {
 }
 
 /// Runs verifiers until standard input ends.
-///
-/// # Errors
-/// When a verifier cannot be started, or a request is invalid.
 pub fn serve() -> Result<(), Box<dyn Error>> {
     let mut lines = std::io::stdin().lines();
     let settings: FleetSettings = serde_json::from_str(&lines.next().ok_or("no settings")??)?;
@@ -53,7 +51,7 @@ pub fn serve() -> Result<(), Box<dyn Error>> {
         let kill: Option<KillEvent> = serde_json::from_str(&line?)?;
         let statuses = verifiers
             .iter()
-            .map(|verifier| lock(&verifier.history).status(kill.as_ref()));
+            .map(|verifier| verifier.history.lock().status(kill.as_ref()));
         println!(
             "{}",
             json!(statuses.fold(FleetStatus::default(), FleetStatus::merge))
@@ -70,15 +68,11 @@ fn start(runtime: &Runtime, settings: &FleetSettings) -> Result<ObservedVerifier
         .issuer(&settings.issuer)
         .api_key(&settings.api_key)
         .seen_max(16)
-        .observer(move |event| lock(&shared_history).record(event, now_us()))
+        .observer(move |event| shared_history.lock().record(event, now_us()))
         .build()?;
     runtime.spawn(follower.run());
     Ok(ObservedVerifier {
         history,
         _verifier: verifier,
     })
-}
-
-fn lock(history: &Mutex<History>) -> MutexGuard<'_, History> {
-    history.lock().expect("the lock is not poisoned")
 }

@@ -21,9 +21,6 @@ const RAMFS: u64 = 0x8584_58f6;
 pub struct FileSystem(u64);
 
 /// Detects the file system that contains `dir`.
-///
-/// # Errors
-/// Fails if `statfs` fails.
 pub fn detect_file_system(dir: &Path) -> Result<FileSystem, String> {
     let stats = statfs(dir).map_err(|e| format!("{}: {e}", dir.display()))?;
     #[expect(clippy::cast_sign_loss, reason = "the magic number is a bit pattern")]
@@ -32,9 +29,6 @@ pub fn detect_file_system(dir: &Path) -> Result<FileSystem, String> {
 
 impl FileSystem {
     /// Checks that the file system is backed by a disk.
-    ///
-    /// # Errors
-    /// Fails for in-memory file systems.
     pub fn check_durable(self) -> Result<(), String> {
         if matches!(self.0, TMPFS | RAMFS) {
             return Err("the data would be in memory, where a sync costs nothing; TMPDIR names another place".to_owned());
@@ -42,7 +36,6 @@ impl FileSystem {
         Ok(())
     }
 
-    #[must_use]
     pub fn name(self) -> String {
         FILE_SYSTEM_NAMES
             .iter()

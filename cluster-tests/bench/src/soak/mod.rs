@@ -49,7 +49,6 @@ const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(300);
 ///
 /// # Panics
 /// If the cluster is unhealthy at the start.
-#[must_use]
 pub fn run(cluster: &TestCluster, options: &SoakOptions) -> SoakReport {
     let changes = policy_changes();
     let policy = change_policy(cluster, &changes);

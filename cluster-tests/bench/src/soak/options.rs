@@ -55,7 +55,6 @@ pub struct SoakOptions {
 
 impl SoakOptions {
     /// The time limit for the whole run.
-    #[must_use]
     pub fn timeout(&self) -> Duration {
         Duration::from_secs(self.duration_seconds()) + SETUP_AND_TEARDOWN_TIMEOUT
     }

@@ -51,7 +51,6 @@ struct NodeWrites {
 
 impl SoakReport {
     /// Whether the run finished with no resource growth or failed checks.
-    #[must_use]
     pub fn has_passed(&self) -> bool {
         self.witnesses.is_some() && self.failure_reasons().is_empty()
     }

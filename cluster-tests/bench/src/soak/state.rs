@@ -3,9 +3,9 @@
 use super::options::SECOND_US;
 use crate::progress::ProgressPrinter;
 use cluster_tests::clock::{now_us, sleep};
+use parking_lot::{Mutex, MutexGuard};
 use serde::Serialize;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// Maximum number of failure messages to retain.
@@ -118,7 +118,7 @@ impl SoakState {
     }
 
     pub(super) fn nodes(&self) -> MutexGuard<'_, BTreeMap<u64, ReadyNode>> {
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.nodes.lock()
     }
 
     pub(super) fn set_ready(&self, id: u64, pid: u32) {
@@ -140,7 +140,7 @@ impl SoakState {
     }
 
     pub(super) fn counts(&self) -> MutexGuard<'_, Counts> {
-        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.counts.lock()
     }
 
     /// Counts a transient failure, which doesn't fail the run.
@@ -171,9 +171,6 @@ impl SoakState {
 
 /// Retries `attempt` until it succeeds. Unlike the harness's wait helpers, this never panics, so
 /// that a long run still produces its report.
-///
-/// # Errors
-/// Returns the last error on timeout.
 pub(super) fn retry<T>(
     timeout: Duration,
     mut attempt: impl FnMut(u64) -> Result<T, String>,

@@ -40,10 +40,6 @@ static PROXY_KEY: HeaderName = HeaderName::from_static("curfew-api-key");
 
 impl Call {
     /// Validates a request's method, query string, headers, and API key.
-    ///
-    /// # Errors
-    /// Fails if the method is not allowed, the query string or a header is malformed, or the caller
-    /// lacks the required scope.
     pub(crate) async fn admit(
         shared: Arc<ApiContext>,
         path: &PathRoutes,
@@ -188,9 +184,6 @@ impl Call {
     }
 
     /// Authenticates the caller on a public route that reveals more to callers with `scope`.
-    ///
-    /// # Errors
-    /// Fails if the API key is missing or lacks the scope.
     pub(crate) fn identify_with_scope(&self, scope: ApiScope) -> Result<Caller, Problem> {
         let caller = match self.checked_console_token()? {
             Some(token) => self.shared.console_caller(token)?,
@@ -242,9 +235,6 @@ fn check_headers(route: &Route, headers: &HeaderMap) -> Result<(), Problem> {
 }
 
 /// Returns the API key in the `Authorization` header.
-///
-/// # Errors
-/// Fails if the header is missing, malformed, or repeated.
 fn bearer_token(headers: &HeaderMap) -> Result<&str, Problem> {
     let mut values = headers.get_all(AUTHORIZATION);
     let Some(header) = values.next() else {
@@ -291,9 +281,6 @@ fn bearer_token(headers: &HeaderMap) -> Result<&str, Problem> {
 }
 
 /// Returns the hash of a proxy's API key.
-///
-/// # Errors
-/// Fails if the header is missing or repeated.
 fn proxy_key_hash(headers: &HeaderMap) -> Result<SecretHash, Problem> {
     let header = single_header(headers, &PROXY_KEY)
         .map_err(|problem| Problem::new(Kind::ApiKeyInvalid, problem.detail()))?;

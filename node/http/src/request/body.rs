@@ -32,10 +32,6 @@ const REVALIDATE_AFTER_MS: u64 = 100;
 
 impl Call {
     /// Reads the body as a JSON object.
-    ///
-    /// # Errors
-    /// Fails if the content type is wrong, or if the body is too large, times out, or is not a JSON
-    /// object.
     pub(crate) async fn body(&mut self) -> Result<JsonObject, Problem> {
         self.body_with_content_type(&["application/json"]).await
     }
@@ -120,9 +116,6 @@ impl Call {
     }
 
     /// Reads the raw body.
-    ///
-    /// # Errors
-    /// Fails if the body is too large, times out, or is truncated.
     pub(crate) async fn bytes(&mut self) -> Result<Bytes, Problem> {
         if let Some(payload) = self.payload.take() {
             let max = self.body_max_bytes();
@@ -238,10 +231,6 @@ pub(crate) fn require_uncompressed(headers: &HeaderMap) -> Result<(), Problem> {
 }
 
 /// Reads a JSON object of at most `max` bytes.
-///
-/// # Errors
-/// Fails if the content type is wrong, or if the body is too large, times out, or is not a JSON
-/// object.
 pub async fn read_json_object(
     headers: &HeaderMap,
     payload: Payload,
@@ -256,9 +245,6 @@ fn content_length(headers: &HeaderMap) -> Option<usize> {
 }
 
 /// Reads an entire body of at most `max` bytes.
-///
-/// # Errors
-/// Fails if the body is too large, times out, or is truncated.
 pub(crate) async fn read_body(
     headers: &HeaderMap,
     mut payload: Payload,

@@ -44,7 +44,6 @@ pub enum Effect {
 }
 
 impl Effect {
-    #[must_use]
     pub fn is_write(self) -> bool {
         matches!(self, Self::Write | Self::StrictWrite | Self::ClusterChange)
     }
@@ -171,17 +170,11 @@ impl Call {
     }
 
     /// Returns the value of a header, if present.
-    ///
-    /// # Errors
-    /// Fails if the header is repeated or is not visible ASCII.
     pub(crate) fn header(&self, name: &HeaderName) -> Result<Option<&str>, Problem> {
         single_header(self.headers(), name)
     }
 
     /// Returns the decoded path parameter `name`.
-    ///
-    /// # Errors
-    /// Fails if the value is not percent-encoded UTF-8.
     pub(crate) fn path_param(&self, name: &str) -> Result<String, Problem> {
         // Use the raw path: the router decodes its parameters lossily.
         let mut segments = self

@@ -53,9 +53,6 @@ impl ConfirmLevel {
     }
 
     /// Waits until the revocation is confirmed. Returns `None` for `quorum`.
-    ///
-    /// # Errors
-    /// [`Kind::OutcomeUnknown`] if the revocation was applied but cannot currently be confirmed.
     pub(crate) async fn wait(
         self,
         call: &Call,
@@ -71,9 +68,6 @@ impl ConfirmLevel {
     }
 
     /// Acquires a permit to confirm the revocation. Returns `None` for `quorum`.
-    ///
-    /// # Errors
-    /// See [`Self::wait`].
     pub(crate) async fn begin(
         self,
         call: &Call,
@@ -112,9 +106,6 @@ pub(crate) struct PendingConfirmation {
 
 impl PendingConfirmation {
     /// Waits until the revocation is confirmed, publishing the nodes' reports to `progress`.
-    ///
-    /// # Errors
-    /// See [`ConfirmLevel::wait`].
     pub(crate) async fn finish(
         self,
         progress: watch::Sender<ConfirmProgress>,

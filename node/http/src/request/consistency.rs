@@ -49,10 +49,6 @@ const POSITION_TIMEOUT: Duration = Duration::from_secs(2);
 impl Call {
     /// Waits until this node has applied the log up to `Curfew-Position`. A position from another
     /// cluster is ignored.
-    ///
-    /// # Errors
-    /// Fails if the position is malformed or ahead of the cluster's log, if the wait times out, or
-    /// if the caller's API key is revoked in the meantime.
     pub(crate) async fn wait_for_position(&self) -> Result<(), Problem> {
         let Some(text) = self.header(&POSITION)? else {
             return Ok(());

@@ -15,11 +15,12 @@ use curfew_service::outbound::{OutboundClient, OutboundRules};
 use curfew_service::rejections::RejectionCounts;
 use curfew_service::service::{Service, SigningKeySource};
 use curfew_telemetry::Telemetry;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 

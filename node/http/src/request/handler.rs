@@ -70,9 +70,6 @@ impl From<Problem> for EarlyReturn {
 }
 
 /// Handles a read request.
-///
-/// # Errors
-/// Fails if the route rejects the request or the node can't guarantee the requested consistency.
 pub(crate) async fn read<R: ReadRequest>(mut call: Call) -> HandlerResult {
     let request = R::parse(&mut call).await?;
     let consistency =

@@ -30,9 +30,6 @@ const LABEL: &[u8] = b"curfew idempotency v1";
 impl Call {
     /// Reads the `Idempotency-Key`, if any. Called for every write, including reads that turn out
     /// to need a write.
-    ///
-    /// # Errors
-    /// Fails if the header is malformed or the body can't be read.
     pub(crate) async fn read_idempotency_key(&mut self) -> Result<(), Problem> {
         let Some(key) = parse_key(self.request.headers())?.map(str::to_owned) else {
             return Ok(());
@@ -57,9 +54,6 @@ impl Call {
 /// Looks up the write recorded under the request's `Idempotency-Key` before the request runs.
 /// Changes outside the replicated state always check with a quorum, because `apply` can't detect
 /// their retries.
-///
-/// # Errors
-/// Fails if the write can't be replayed or no quorum responds.
 pub(crate) async fn find_recorded_write(call: &Call) -> Result<Option<AppliedWrite>, Problem> {
     let Some(idempotency) = &call.idempotency else {
         return Ok(None);
@@ -111,9 +105,6 @@ fn may_result_from_earlier_attempt(kind: Kind) -> bool {
 /// Parses the optional `Idempotency-Key`, which must be 1 to 255 visible ASCII characters. The IETF
 /// draft defines a structured field, so surrounding quotes are stripped, and a quoted key may
 /// contain spaces.
-///
-/// # Errors
-/// Fails if the header is repeated or malformed.
 pub(crate) fn parse_key(headers: &HeaderMap) -> Result<Option<&str>, Problem> {
     let Some(header) = single_header(headers, &IDEMPOTENCY_KEY)? else {
         return Ok(None);

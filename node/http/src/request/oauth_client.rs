@@ -29,9 +29,6 @@ pub(crate) struct ClientApiKey {
 /// Extracts the API key from a request.
 ///
 /// `is_known` returns whether this node has a key with the given hash.
-///
-/// # Errors
-/// Fails if the key is missing or is sent in both the header and the form.
 pub(super) async fn extract_api_key(
     call: &mut Call,
     is_known: impl Fn(&SecretHash) -> bool,

@@ -14,9 +14,6 @@ use serde::{Deserialize, Serialize};
 pub(crate) static POSITION: HeaderName = HeaderName::from_static("curfew-position");
 
 /// Returns the position of `index` in this cluster's log.
-///
-/// # Errors
-/// Fails if the node has not joined a cluster.
 pub(crate) fn from_index(shared: &ApiContext, index: LogIndex) -> Result<Position, Problem> {
     let cluster = shared
         .cluster
@@ -42,9 +39,6 @@ pub struct WritePosition {
 
 impl WritePosition {
     /// Builds a response that contains only the write's position.
-    ///
-    /// # Errors
-    /// Fails if the node has not joined a cluster.
     pub(crate) fn response(call: &Call, index: LogIndex) -> HandlerResult {
         let position = from_index(&call.shared, index)?;
         let mut response = HttpResponse::Ok().json(Self {

@@ -2,7 +2,7 @@
 //! confirm every logout.
 
 use curfew_platform::clock::BootTime;
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 
 const API_PER_SECOND_MAX: u32 = 10;
 const ADMIN_PER_SECOND_MAX: u32 = 200;
@@ -14,7 +14,7 @@ pub(crate) struct ReceiptQuota(Mutex<[(BootTime, u32); 2]>);
 impl ReceiptQuota {
     /// Counts a receipt. Returns whether the node may write it.
     pub(crate) fn try_acquire(&self, is_admin_listener: bool, now: BootTime) -> bool {
-        let mut windows = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut windows = self.0.lock();
         let (window_start, count) = &mut windows[usize::from(is_admin_listener)];
         if now.ms_since(*window_start) >= 1_000 {
             *window_start = now;

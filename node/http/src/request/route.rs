@@ -23,7 +23,6 @@ pub enum ListenerName {
 
 impl ListenerName {
     /// Returns the name used in metrics, logs, and settings.
-    #[must_use]
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Api => "api",
@@ -196,10 +195,6 @@ impl PathRoutes {
     }
 
     /// Finds the route for `method`.
-    ///
-    /// # Errors
-    /// Returns [`Kind::NoRoute`] for an unknown path and [`Kind::MethodNotAllowed`] for an
-    /// unsupported method.
     pub(crate) fn find(&self, method: &Method) -> Result<&'static Route, Problem> {
         if self.routes.is_empty() {
             let detail = "there is no such resource on this listener";

@@ -6,7 +6,8 @@ use super::fence::{
 };
 use super::{BootTime, Clock, ClockReading};
 use curfew_model::domain::{Stamp, Timestamp};
-use std::sync::{Arc, Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 use tracing::{info, warn};
 
 /// How long a sample of the members' wall clocks stays valid.
@@ -68,7 +69,6 @@ impl Outage {
     pub const CODE: &str = "clock_unconfirmed";
 
     /// Returns a message for the operator that explains the problem and how to fix it.
-    #[must_use]
     pub fn advice(self) -> String {
         let (reason, remedy) = if self.wall.ms_since(self.last_at) > OUTAGE_MAX_MS {
             ("it appears to have been down for more than 30 days", "")
@@ -155,7 +155,6 @@ impl ClusterClock {
     /// call [`Self::record_applied`] with the last entry's time before calling [`Self::now`]. Time
     /// then continues from that entry until the wall clock has been compared with the other
     /// members.
-    #[must_use]
     pub fn new(clock: Clock) -> Self {
         let reading = clock.read();
         let fence = Fence::new(reading.boot, reading.wall_ms);
@@ -179,21 +178,18 @@ impl ClusterClock {
         }
     }
 
-    #[must_use]
     pub fn now(&self) -> Timestamp {
         self.current_stamp().at
     }
 
     /// Returns a time that the leader's clock has certainly reached. Unlike [`Self::now`], it ignores
     /// this node's wall clock.
-    #[must_use]
     pub fn leader_time(&self) -> Timestamp {
         let (state, ClockReading { boot, .. }) = self.read();
         state.known.extrapolate(boot)
     }
 
     /// Returns cluster time and how often it was set back. The leader sends both to other nodes.
-    #[must_use]
     pub fn current_stamp(&self) -> Stamp {
         let (mut state, ClockReading { boot, .. }) = self.read();
         Stamp {
@@ -209,7 +205,6 @@ impl ClusterClock {
     /// After an [`Outage`], an operator may have to confirm the clocks. Until then, the operator's
     /// repair entries use a time counted from the last entry. All other entries must wait for
     /// [`Self::is_settled`].
-    #[must_use]
     pub fn can_stamp(&self) -> bool {
         let (state, now) = self.read();
         state.is_settled || state.outage(now).is_some() && !state.known.is_unset()
@@ -217,7 +212,6 @@ impl ClusterClock {
 
     /// Returns this node's own estimate of the time, for a new log entry. If the estimate is ahead
     /// of cluster time, every node moves forward to it when applying the entry.
-    #[must_use]
     pub fn entry_stamp(&self) -> Stamp {
         let (state, ClockReading { boot, .. }) = self.read();
         Stamp {
@@ -228,14 +222,12 @@ impl ClusterClock {
 
     /// Returns whether this node has compared its wall clock with the other members' clocks. Until
     /// then, it counts time from the last log entry's timestamp, which may be long past.
-    #[must_use]
     pub fn is_settled(&self) -> bool {
         self.read().0.is_settled
     }
 
     /// Returns whether `is_settled` holds and this node's time is at most 5 s ahead of cluster
     /// time. Only then may a leader send its time to other nodes.
-    #[must_use]
     pub fn is_in_sync(&self) -> bool {
         let (state, ClockReading { boot, .. }) = self.read();
         state.is_in_sync(boot)
@@ -309,7 +301,6 @@ impl ClusterClock {
 
     /// Returns details of the outage while the cluster is waiting for its clocks to be confirmed. A
     /// node that is merely waiting to receive the leader's time returns `None`.
-    #[must_use]
     pub fn outage(&self) -> Option<Outage> {
         let (state, now) = self.read();
         state.outage(now)
@@ -390,7 +381,6 @@ impl ClusterClock {
 
     /// Returns how far each member's wall clock is ahead of this node's raw wall clock, including 0
     /// for this node. The result is empty if the last sample is more than a second old.
-    #[must_use]
     pub fn member_offsets_ms(&self) -> Vec<i64> {
         let (state, now) = self.read();
         let sample = state
@@ -402,7 +392,6 @@ impl ClusterClock {
 
     /// Accepts the raw wall clock as correct, at an operator's request. This also ends an outage.
     /// Returns the adjustment in milliseconds, or `None` if the clock was already trusted.
-    #[must_use]
     pub fn accept(&self) -> Option<i64> {
         let (mut state, now) = self.read();
         if let Some(Outage { last_at, wall }) = state.outage(now) {
@@ -417,14 +406,12 @@ impl ClusterClock {
 
     /// Returns why this node is ignoring its wall clock (reported as `clock_stepped`). Returns
     /// `None` if the wall clock is within 5 s of the expected time.
-    #[must_use]
     pub fn rejection(&self) -> Option<ClockRejection> {
         let (state, _) = self.read();
         state.fence.rejection()
     }
 
     /// Returns the raw wall clock minus cluster time.
-    #[must_use]
     pub fn offset_ms(&self) -> i64 {
         let (mut state, ClockReading { boot, wall_ms, .. }) = self.read();
         signed_diff(wall_ms, state.now(boot).0)
@@ -432,7 +419,7 @@ impl ClusterClock {
 
     /// Reads the clock and updates the jump filter. The lock keeps concurrent readings in order.
     fn read(&self) -> (MutexGuard<'_, ClockState>, ClockReading) {
-        let mut state = self.state.lock().expect("clock state lock poisoned");
+        let mut state = self.state.lock();
         let reading = self.clock.read();
         log_change(
             state.fence.update(reading.boot, reading.wall_ms),

@@ -271,7 +271,6 @@ pub(super) fn signed_diff(a: u64, b: u64) -> i64 {
 }
 
 /// Returns the median, using the lower middle value if the count is even.
-#[must_use]
 pub fn lower_median(values: &[i64]) -> Option<i64> {
     let mut sorted = values.to_vec();
     sorted.sort_unstable();

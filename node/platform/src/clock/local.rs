@@ -49,7 +49,6 @@ enum ClockSource {
 
 impl Clock {
     /// Creates a clock backed by the operating system.
-    #[must_use]
     pub fn system() -> Self {
         let offset_file = faults::enabled().and_then(|faults| faults.wall_offset_file.clone());
         Self::with_source(offset_file.map_or(ClockSource::System, |file| {
@@ -58,7 +57,6 @@ impl Clock {
     }
 
     /// Creates a test clock and a handle that controls it.
-    #[must_use]
     pub fn manual() -> (Self, ManualClock) {
         let manual = ManualClock::new();
         (
@@ -76,21 +74,18 @@ impl Clock {
     }
 
     /// Returns the boot time, for measuring durations.
-    #[must_use]
     pub fn boot(&self) -> BootTime {
         self.0.source.boot()
     }
 
     /// Returns the raw wall clock in Unix milliseconds, or 0 before the epoch. Don't base decisions
     /// on this value; use `ClusterClock` instead.
-    #[must_use]
     pub fn wall_ms(&self) -> u64 {
         self.0.source.wall_ms()
     }
 
     /// Returns whether the kernel reports that its wall clock is synchronized, usually by NTP.
     /// Returns `false` if the status is unavailable.
-    #[must_use]
     pub fn is_synchronized(&self) -> bool {
         self.0.source.is_synchronized()
     }
@@ -98,7 +93,6 @@ impl Clock {
     /// Reads both clocks. Increments `jumps` if the wall clock has stepped by more than
     /// `JUMP_THRESHOLD_MS` since the last reading, as happens after a VM pause. Backward steps
     /// count too, because a fast wall clock may be corrected when the VM resumes.
-    #[must_use]
     pub fn read(&self) -> ClockReading {
         let (boot, wall_ms) = self.0.source.read_both();
         let wall_offset_us = to_signed_us(wall_ms.saturating_mul(1000)) - to_signed_us(boot.0);

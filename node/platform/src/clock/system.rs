@@ -39,19 +39,16 @@ pub struct BootTime(pub u64);
 
 impl BootTime {
     /// Adds `ms` milliseconds, saturating on overflow.
-    #[must_use]
     pub fn plus_ms(self, ms: u64) -> Self {
         Self(self.0.saturating_add(ms.saturating_mul(1000)))
     }
 
     /// Returns the microseconds elapsed since `earlier`, saturating at 0.
-    #[must_use]
     pub fn us_since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
 
     /// Returns the whole milliseconds elapsed since `earlier`, saturating at 0.
-    #[must_use]
     pub fn ms_since(self, earlier: Self) -> u64 {
         self.us_since(earlier) / 1000
     }

@@ -24,12 +24,10 @@ pub struct TimedOut;
 pub struct Deadline(Instant);
 
 impl Deadline {
-    #[must_use]
     pub fn after(duration: Duration) -> Self {
         Self(Instant::now() + duration)
     }
 
-    #[must_use]
     pub fn has_passed(self) -> bool {
         Instant::now() >= self.0
     }
@@ -45,9 +43,6 @@ pub fn sleep_thread(duration: Duration) {
 }
 
 /// Receives the next message from a channel, blocking for at most `duration`.
-///
-/// # Errors
-/// If the wait times out or all senders have been dropped.
 pub fn recv_timeout<T>(receiver: &Receiver<T>, duration: Duration) -> Result<T, RecvTimeoutError> {
     receiver.recv_timeout(duration)
 }
@@ -75,7 +70,6 @@ pub struct Ticker(Interval);
 
 /// Creates a timer that ticks immediately and then every `period`, which must be nonzero. It does
 /// not catch up on missed ticks.
-#[must_use]
 pub fn ticker(period: Duration) -> Ticker {
     let mut interval = tokio::time::interval(period);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);

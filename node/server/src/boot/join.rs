@@ -196,9 +196,6 @@ fn check_secrets(config: &Config) -> Result<(), BootError> {
 
 /// Detects the peer address to advertise. Returns `None` if one is configured or the whole cluster
 /// runs on this machine.
-///
-/// # Errors
-/// Fails unless this machine has exactly one externally reachable address.
 pub fn detect_peer_address(
     config: &Config,
     code: &InvitationCode,

@@ -273,12 +273,10 @@ impl Node {
         })
     }
 
-    #[must_use]
     pub fn addresses(&self) -> ListenAddresses {
         self.addresses
     }
 
-    #[must_use]
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
     }
@@ -296,9 +294,6 @@ impl Node {
 
     /// Shuts down gracefully: fails `/readyz`, hands over its leadership and its vote, finishes
     /// in-flight requests, and syncs the store.
-    ///
-    /// # Errors
-    /// Fails if the store cannot be synced.
     pub async fn stop(self) -> Result<(), String> {
         self.listeners.drain();
         // Flush pending last-seen updates while the cluster still accepts them from this node.

@@ -10,8 +10,8 @@ use curfew_crypto::secret::{self, ClusterSecret, SecretRing};
 use curfew_crypto::tokens;
 use curfew_model::domain::SecretHash;
 use curfew_platform::random;
+use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 /// Loads the configured secrets. A node that has no cluster yet generates a cluster secret if none
 /// is configured.
@@ -78,9 +78,6 @@ pub(super) fn load_or_generate(
 }
 
 /// Returns the configured cluster secrets, if any, without writing to disk.
-///
-/// # Errors
-/// Fails if a secret is too short or duplicated.
 pub(super) fn configured_ring(node_secrets: &NodeSecrets) -> Result<Option<SecretRing>, BootError> {
     (!node_secrets.cluster.is_empty())
         .then(|| build_ring(&node_secrets.cluster))
@@ -113,27 +110,23 @@ impl LocalRootKey {
     pub(super) fn hash_if_known(&self) -> Option<SecretHash> {
         self.key
             .lock()
-            .unwrap_or_else(PoisonError::into_inner)
             .as_ref()
             .map(|key| tokens::hash_api_key(key.reveal()))
     }
 
     pub(super) fn for_joining(&self) -> Option<RootKey> {
-        let key = self.key.lock().unwrap_or_else(PoisonError::into_inner);
+        let key = self.key.lock();
         key.as_ref().map(|key| RootKey(key.reveal().to_owned()))
     }
 
     /// Returns the key's hash, first generating and saving a key if there is none.
     pub(super) fn hash_or_generate(&self) -> Result<SecretHash, String> {
-        let mut current_key = self.key.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current_key = self.key.lock();
         if current_key.is_none() {
             let key = Secret::new(tokens::encode_api_key(random::token_bytes()));
             create_secret_file(&self.file, &key)
                 .map_err(|error| format!("{} cannot be written: {error}", self.file.display()))?;
-            *self
-                .generated_key
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner) = Some(key.clone());
+            *self.generated_key.lock() = Some(key.clone());
             *current_key = Some(key);
         }
         current_key
@@ -144,10 +137,7 @@ impl LocalRootKey {
 
     /// Takes the key if this process generated it. Later calls return `None`.
     pub(super) fn take_generated_key(&self) -> Option<Secret> {
-        self.generated_key
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take()
+        self.generated_key.lock().take()
     }
 
     /// Returns a shell expression that evaluates to the key.

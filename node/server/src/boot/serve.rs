@@ -27,7 +27,6 @@ pub struct LaunchOptions {
 /// Runs a node for `curfew serve` or `curfew join` until a signal stops it. Returns exit code 0
 /// after a clean shutdown, 1 if a restart may help, or 2 if the settings or data directory prevent
 /// startup.
-#[must_use]
 pub fn serve(config: Config, options: LaunchOptions) -> u8 {
     if let Some(bytes) = config.node.memory_bytes {
         memory::set_limit(bytes);
@@ -215,7 +214,6 @@ async fn wait_for_signal(signal: &mut Option<Signal>) {
 
 /// Runs a sidecar for `curfew verifier` until a signal stops it. Returns exit code 0 after a clean
 /// shutdown, or 2 if startup failed.
-#[must_use]
 pub fn serve_verifier(settings: SidecarSettings, log: &LogSettings) -> u8 {
     actix_rt::System::new().block_on(async move {
         let mut signals = StopSignals::listen();

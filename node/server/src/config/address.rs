@@ -13,12 +13,10 @@ use std::str::FromStr;
 pub struct ListenAddress(pub SocketAddr);
 
 impl ListenAddress {
-    #[must_use]
     pub const fn loopback(port: u16) -> Self {
         Self(SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port))
     }
 
-    #[must_use]
     pub fn is_loopback(self) -> bool {
         self.0.ip().to_canonical().is_loopback()
     }
@@ -56,24 +54,20 @@ pub struct NodeAddress(String);
 pub struct InvalidAddress(String);
 
 impl NodeAddress {
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
     /// Whether the host is a loopback IP address or `localhost`.
-    #[must_use]
     pub fn is_loopback(&self) -> bool {
         is_loopback(&self.0)
     }
 
-    #[must_use]
     pub fn with_default_peer_port(ip: IpAddr) -> Self {
         Self(SocketAddr::new(ip, PEER_PORT).to_string())
     }
 
     /// Returns the address to bind: this address if it is loopback, or all interfaces otherwise.
-    #[must_use]
     pub(super) fn to_listen_address(&self) -> ListenAddress {
         let (host, port) = self.host_and_port();
         let interface = match parse_ip(host) {
@@ -85,19 +79,16 @@ impl NodeAddress {
         ListenAddress(SocketAddr::new(interface, port))
     }
 
-    #[must_use]
     pub fn with_port(&self, port: u16) -> Self {
         Self(format!("{}:{port}", self.host_and_port().0))
     }
 
     /// Whether the address is `0.0.0.0` or `[::]`, which no other node can connect to.
-    #[must_use]
     pub(super) fn is_unspecified(&self) -> bool {
         parse_ip(self.host_and_port().0).is_some_and(|ip| ip.is_unspecified())
     }
 
     /// Returns the host as it appears in a certificate: lowercase and without brackets.
-    #[must_use]
     pub(super) fn certificate_host(&self) -> String {
         let host = self.host_and_port().0;
         parse_ip(host).map_or_else(|| host.to_ascii_lowercase(), |ip| ip.to_string())

@@ -22,10 +22,6 @@ pub struct ListenerCertificates {
 
 impl Config {
     /// Loads the configured certificate files. TLS listeners without files use `issued`.
-    ///
-    /// # Errors
-    /// Fails if a file is missing or invalid, other users can read the private key, or the key
-    /// doesn't match the certificate.
     pub fn certificates(
         &self,
         issued: &IssuedCertificate,
@@ -66,9 +62,6 @@ impl Config {
 
 impl Config {
     /// Reads `outbound.ca_file`.
-    ///
-    /// # Errors
-    /// Fails if the file is unreadable or contains no certificate.
     pub fn outbound_cas(&self) -> Result<Option<String>, ConfigError> {
         let read = |file: &PathBuf| {
             let pem = read_public_file(file).and_then(|bytes| decode_certificate_pem(&bytes));

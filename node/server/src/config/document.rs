@@ -18,9 +18,6 @@ pub struct SettingsDocument(DocumentMut);
 impl SettingsDocument {
     /// Merges a node's configuration file, environment, and flags. Relative paths in the file are
     /// resolved against `directory`.
-    ///
-    /// # Errors
-    /// The file cannot be read, or an environment variable is not a known setting.
     pub fn from_sources(
         flags: &Flags,
         environment: &[(OsString, OsString)],
@@ -39,9 +36,6 @@ impl SettingsDocument {
     }
 
     /// Adds the flags saved in the data directory, so that they survive its loss.
-    ///
-    /// # Errors
-    /// Fails if the saved flags cannot be read.
     pub fn add_saved_flags(&mut self, data_dir: &Path) -> Result<(), ConfigError> {
         let saved_flags =
             SavedFlags::read(data_dir).map_err(|error| file_error(data_dir, error.to_string()))?;
@@ -61,15 +55,11 @@ impl SettingsDocument {
     }
 
     /// Returns the value of `key` if it is a string.
-    #[must_use]
     pub fn get_str(&self, key: &str) -> Option<&str> {
         self.item(key)?.as_str()
     }
 
     /// Sets the value of a key.
-    ///
-    /// # Errors
-    /// The value cannot be represented in TOML, or a prefix of the key is not a section.
     pub fn set(&mut self, key: &str, value: &(impl Serialize + ?Sized)) -> Result<(), ConfigError> {
         let setting_error =
             |reason: String| ConfigError::for_setting(key, "the settings of the node", reason);

@@ -15,7 +15,6 @@ pub struct Interval(u64);
 impl Interval {
     pub const DAY: Self = Self(86_400);
 
-    #[must_use]
     pub fn seconds(self) -> u64 {
         self.0
     }

@@ -44,7 +44,6 @@ pub struct Flags {
 
 impl Flags {
     /// Returns the flags that persist across restarts.
-    #[must_use]
     pub fn to_saved(&self) -> SavedFlags {
         SavedFlags {
             tls: self.tls,
@@ -56,17 +55,11 @@ impl Flags {
 
 impl Config {
     /// Loads and validates the settings from flags, environment variables, and files.
-    ///
-    /// # Errors
-    /// Returns every problem, each with its key, source, and allowed values.
     pub fn load(flags: &Flags) -> Result<Self, ConfigError> {
         Self::load_with(flags, std::env::vars_os())
     }
 
     /// Like [`Config::load`], with the given environment.
-    ///
-    /// # Errors
-    /// See [`Config::load`].
     pub fn load_with(
         flags: &Flags,
         environment: impl Iterator<Item = (OsString, OsString)>,

@@ -49,9 +49,6 @@ struct ConnectionSections {
 impl LocalNode {
     /// Reads the environment and `config`, which defaults to `CURFEW_CONFIG` and then to
     /// `/etc/curfew/curfew.toml` if that exists.
-    ///
-    /// # Errors
-    /// Fails if the file is unreadable or a connection setting is invalid.
     pub fn find(config: Option<&Path>) -> Result<Self, ConfigError> {
         Self::find_with(
             config,
@@ -110,9 +107,6 @@ impl LocalNode {
 
 impl Flags {
     /// Defaults `config` to [`SYSTEM_FILE`] under the same conditions as [`LocalNode::find`].
-    ///
-    /// # Errors
-    /// Fails if the system file is invalid.
     pub fn for_local_node(self) -> Result<Self, ConfigError> {
         let environment: Vec<_> = std::env::vars_os().collect();
         with_system_file(self, &environment, Path::new(SYSTEM_FILE), Path::new("."))

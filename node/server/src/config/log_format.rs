@@ -11,7 +11,6 @@ use std::path::Path;
 impl Config {
     /// Reads the log format from the environment or configuration file, falling back to the
     /// default.
-    #[must_use]
     pub fn log_format(flags: &Flags) -> LogFormat {
         let environment: Vec<_> = std::env::vars_os().collect();
         log_format(

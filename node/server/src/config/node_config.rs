@@ -62,14 +62,12 @@ impl Config {
     /// The address at which other nodes reach the peer listener. In order of precedence:
     /// `peer.advertise`, this node's entry in `cluster.peers`, `node.advertise`, and
     /// [`Self::peer_listen`].
-    #[must_use]
     pub fn peer_address(&self) -> NodeAddress {
         self.configured_peer_address()
             .unwrap_or_else(|| self.peer_listen().into())
     }
 
     /// Whether a peer address is explicitly configured.
-    #[must_use]
     pub fn has_peer_address(&self) -> bool {
         self.configured_peer_address().is_some() || self.peer.listen.is_some()
     }
@@ -90,7 +88,6 @@ impl Config {
     /// Returns `peer.listen` if set. Otherwise, a node with a non-loopback advertised address binds
     /// that port on all interfaces, and any other node binds loopback with the `node.advertise`
     /// port or 7402.
-    #[must_use]
     pub fn peer_listen(&self) -> ListenAddress {
         let from_advertised = match self.explicit_peer_address() {
             Some(address) if address.is_loopback() => None,
@@ -157,7 +154,6 @@ impl Config {
     }
 
     /// Returns the issuer for a new cluster: `cluster.issuer`, or else the advertised API address.
-    #[must_use]
     pub fn initial_issuer(&self) -> String {
         self.issuer_at(&self.api_address().to_string())
     }
@@ -177,7 +173,6 @@ impl Config {
 
     /// Returns the Redis or Sentinel address to give clients: `advertise` if set, otherwise
     /// `listen`. A wildcard host is replaced with the API or peer host.
-    #[must_use]
     pub fn address_for_clients(
         &self,
         listen: ListenAddress,
@@ -205,13 +200,11 @@ impl Config {
         })
     }
 
-    #[must_use]
     pub fn disabled_tasks(&self) -> DisabledTasks {
         DisabledTasks::new(&self.node.disabled_tasks)
     }
 
     /// Returns the timing settings that constrain which policies this node can support.
-    #[must_use]
     pub fn node_timing(&self) -> NodeTiming {
         NodeTiming {
             refresh_interval_ms: self.raft.refresh_interval_ms,
@@ -223,7 +216,6 @@ impl Config {
     /// The address at which clients reach the `api` listener. In order of precedence:
     /// `api.advertise`, this node's entry in `cluster.peers`, the host of `node.advertise` if
     /// `api.listen` is not loopback, and `api.listen`.
-    #[must_use]
     pub fn api_address(&self) -> NodeAddress {
         let from_peer_list = self
             .cluster

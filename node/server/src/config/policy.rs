@@ -91,12 +91,10 @@ impl PolicySettings {
         }
     }
 
-    #[must_use]
     pub fn preset(&self) -> Preset {
         self.0.preset.unwrap_or_default()
     }
 
-    #[must_use]
     pub fn policy(&self) -> Policy {
         self.0.apply_to(&Policy::default())
     }

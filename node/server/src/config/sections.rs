@@ -51,7 +51,6 @@ impl Default for RaftSettings {
 }
 
 impl RaftSettings {
-    #[must_use]
     pub fn has_default_election_timeouts(&self) -> bool {
         let default = Self::default();
         self.election_min_ms == default.election_min_ms
@@ -60,7 +59,6 @@ impl RaftSettings {
 
     /// Returns the worst-case failover time on a healthy network: the leader lease, an election,
     /// and a margin.
-    #[must_use]
     pub fn leader_change_ms(&self) -> u64 {
         self.election_max_ms.saturating_mul(2).saturating_add(100)
     }
@@ -171,7 +169,6 @@ pub struct BackupSettings {
 }
 
 impl BackupSettings {
-    #[must_use]
     pub fn s3(&self) -> S3Settings {
         S3Settings {
             reporter: None,
@@ -283,19 +280,16 @@ const DEFAULT_AUDIENCE: &str = "curfew";
 
 impl ClusterSettings {
     /// Looks up a member in `peers`.
-    #[must_use]
     pub fn member(&self, id: NodeId) -> Option<&MemberAddresses> {
         self.peers.iter().find(|member| member.id == id)
     }
 
     /// Whether this node forms a single-node cluster without contacting other nodes.
-    #[must_use]
     pub fn is_standalone(&self) -> bool {
         self.peers.is_empty() && self.join.is_empty()
     }
 
     /// The default audience if this node forms the cluster.
-    #[must_use]
     pub fn initial_default_audience(&self) -> &str {
         self.default_audience.as_deref().unwrap_or(DEFAULT_AUDIENCE)
     }

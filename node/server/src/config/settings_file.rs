@@ -24,11 +24,12 @@ pub fn read_config_file(path: &Path) -> Result<String, ConfigError> {
         )));
     }
     let text = decode(&bytes).map_err(|error| to_error(error.to_string()))?;
-    match text.contains('\r') && !text.contains('\n') {
-        true => Err(to_error(
+    if text.contains('\r') && !text.contains('\n') {
+        Err(to_error(
             "has CR line endings, which TOML doesn't allow; save it with LF or CRLF".to_owned(),
-        )),
-        false => Ok(text),
+        ))
+    } else {
+        Ok(text)
     }
 }
 

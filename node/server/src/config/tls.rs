@@ -17,14 +17,12 @@ pub enum CertificateSource {
 
 impl Config {
     /// Returns the API listener's certificate source, or `None` if it doesn't use TLS.
-    #[must_use]
     pub fn api_certificate(&self) -> Option<CertificateSource> {
         self.certificate_source(&self.api.certificate_file, !self.api.behind_tls_proxy)
     }
 
     /// Returns the admin listener's certificate source. The CA is not used on loopback, so that a
     /// browser can open the console without trusting it.
-    #[must_use]
     pub fn admin_certificate(&self) -> Option<CertificateSource> {
         let admin = &self.admin;
         let needs_certificate = !admin.behind_tls_proxy && !admin.listen.is_loopback();
@@ -32,13 +30,11 @@ impl Config {
     }
 
     /// Returns the certificate source for the Redis and Sentinel listeners.
-    #[must_use]
     pub fn redis_certificate(&self) -> Option<CertificateSource> {
         self.certificate_source(&self.redis.certificate_file, !self.redis.behind_tls_proxy)
     }
 
     /// Whether any enabled listener uses a certificate from the cluster's CA.
-    #[must_use]
     pub fn uses_ca(&self) -> bool {
         let redis = self.redis.listen.and(self.redis_certificate());
         [self.api_certificate(), self.admin_certificate(), redis]
@@ -47,7 +43,6 @@ impl Config {
 
     /// Returns the hosts for this node's CA-issued certificate: every advertised or bound address,
     /// plus loopback.
-    #[must_use]
     pub fn certificate_hosts(&self) -> Vec<String> {
         let redis = &self.redis;
         let sentinel = &self.sentinel;

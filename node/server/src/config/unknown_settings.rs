@@ -77,16 +77,17 @@ pub fn variable_warnings(environment: impl Iterator<Item = (OsString, OsString)>
                 return None;
             }
             let guess = squash(&variable).strip_prefix("curfew")?.to_owned();
-            let distances = settings
-                .iter()
-                .map(|(section, name)| match guess == squash(name) {
-                    true => (0, section, name),
-                    false => (
+            let distances = settings.iter().map(|(section, name)| {
+                if guess == squash(name) {
+                    (0, section, name)
+                } else {
+                    (
                         strsim::levenshtein(&guess, &squash(&format!("{section}{name}"))),
                         section,
                         name,
-                    ),
-                });
+                    )
+                }
+            });
             let (distance, section, name) = distances.min()?;
             let meant = format!("CURFEW__{section}__{name}").to_ascii_uppercase();
             (distance <= guess.len() / 8).then(|| {

@@ -38,9 +38,6 @@ struct AcceptedJwt<'a> {
 
 /// `POST /verify`: returns 200 with the JWT's claims, 401 if it is rejected, or 503 if the verifier
 /// is stale.
-///
-/// # Errors
-/// The body is not `{"jwt":"..."}`.
 pub(super) async fn verify(
     state: &SidecarState,
     headers: &HeaderMap,

@@ -52,7 +52,6 @@ impl Sidecar {
         })
     }
 
-    #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }

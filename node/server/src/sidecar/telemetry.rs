@@ -3,7 +3,7 @@
 use curfew_telemetry::{Telemetry, names};
 use curfew_verifier::{Fact, Refused, Status, Verified, Verifier};
 use metrics::{counter, gauge, histogram};
-use std::sync::Mutex;
+use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ pub(super) fn register(telemetry: &Telemetry, verifier: &Verifier) {
     telemetry.on_scrape(move || {
         let status = verifier.status();
         record_status(&status);
-        let mut last_node = last_node.lock().expect("lock is never poisoned");
+        let mut last_node = last_node.lock();
         if *last_node != status.node {
             if let Some(previous) = last_node.take() {
                 set_following_gauge(&previous, 0.0);

@@ -8,8 +8,8 @@ use curfew_service::actors::Actors;
 use curfew_store::{Health, Stats};
 use curfew_telemetry::{Telemetry, names};
 use metrics::{counter, gauge, histogram};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
 
 #[allow(
     clippy::cast_precision_loss,
@@ -91,7 +91,7 @@ pub(crate) fn register(
 /// keep an alert firing forever.
 fn record_replication_lag(cluster: &Cluster, reported: &Mutex<BTreeSet<NodeId>>) {
     let lags: BTreeMap<_, _> = cluster.replication_lags().into_iter().collect();
-    let mut reported = reported.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut reported = reported.lock();
     reported.extend(lags.keys());
     for peer in &*reported {
         gauge!(names::RAFT_REPLICATION_LAG_ENTRIES, "peer" => peer.to_string())
@@ -101,7 +101,7 @@ fn record_replication_lag(cluster: &Cluster, reported: &Mutex<BTreeSet<NodeId>>)
 
 /// Records stored session counts for every application seen since startup.
 fn record_stored_sessions(cluster: &Cluster, reported: &Mutex<BTreeSet<String>>) {
-    let mut reported = reported.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut reported = reported.lock();
     let state = cluster.view().read();
     reported.extend(state.stored_counts().keys().cloned());
     for application in &*reported {
@@ -123,7 +123,7 @@ type Series = (&'static str, &'static str, String);
 
 /// Gauges of removed providers and webhooks are reset to 0 so that their alerts resolve.
 fn record_providers_and_webhooks(cluster: &Cluster, reported: &Mutex<BTreeMap<Series, u64>>) {
-    let mut reported = reported.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut reported = reported.lock();
     reported.values_mut().for_each(|value| *value = 0);
     let now = cluster.now();
     let state = cluster.view().read();

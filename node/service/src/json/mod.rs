@@ -33,9 +33,6 @@ const BODY_DEPTH_MAX: usize = 32;
 const BYTE_ORDER_MARK: &[u8] = b"\xEF\xBB\xBF";
 
 /// Parses any JSON value, rejecting duplicate fields and nesting deeper than `BODY_DEPTH_MAX`.
-///
-/// # Errors
-/// Returns the parser's error, which includes the line and column.
 pub fn parse_value(bytes: &[u8]) -> serde_json::Result<Value> {
     let mut reader = serde_json::Deserializer::from_slice(bytes);
     let value = StrictValue { depth: 0 }.deserialize(&mut reader)?;
@@ -83,9 +80,6 @@ pub fn parse_object(bytes: &[u8]) -> Result<JsonObject, Problem> {
 
 /// Parses a body into a request type. Most bodies are valid and flat, and take a single-pass fast
 /// path. The rest go through the strict parser, which also produces the error message.
-///
-/// # Errors
-/// See [`parse_object`] and [`JsonObject::deserialize`].
 pub fn parse_request<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
     // Avoid short-circuiting so that the compiler can vectorize the scan.
     let has_nested = |rest: &[u8]| {
@@ -131,9 +125,6 @@ impl JsonObject {
     }
 
     /// Removes a field that the request type doesn't have, and deserializes it.
-    ///
-    /// # Errors
-    /// Same as [`Self::deserialize`].
     pub fn take_field<T: DeserializeOwned>(&mut self, field: &str) -> Result<Option<T>, Problem> {
         let only = self.fields.remove_entry(field).into_iter().collect();
         let mut values: BTreeMap<String, Option<T>> = deserializer::from_fields(only)?;
@@ -152,10 +143,6 @@ impl JsonObject {
     }
 
     /// Deserializes the object into a request type.
-    ///
-    /// # Errors
-    /// [`Kind::UnknownField`] for an unrecognized field. [`Kind::InvalidField`] for a missing or
-    /// mistyped field, or an integer that exceeds 64 bits.
     pub fn deserialize<T: DeserializeOwned>(self) -> Result<T, Problem> {
         let request = deserializer::from_fields(self.fields)?;
         self.rounding_error.map_or(Ok(request), Err)
@@ -190,9 +177,6 @@ impl<'de> Deserialize<'de> for DateTime {
 }
 
 /// Checks that a list has at most `max` entries.
-///
-/// # Errors
-/// [`Kind::InvalidField`] if the list is too long.
 pub fn check_count(name: &str, count: usize, max: usize) -> Result<(), Problem> {
     if count > max {
         Err(Problem::invalid_field(format!(

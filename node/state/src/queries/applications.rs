@@ -5,8 +5,7 @@
 use crate::table::Record;
 use crate::{EXACT_COUNT_MAX, State};
 use curfew_model::domain::{
-    Application, ApplicationScope, CONSOLE_CLIENT_ID, LogIndex, Timestamp,
-    UserGroup,
+    Application, ApplicationScope, CONSOLE_CLIENT_ID, LogIndex, Timestamp, UserGroup,
 };
 use std::collections::BTreeSet;
 use std::sync::Arc;

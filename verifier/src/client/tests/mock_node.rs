@@ -3,11 +3,12 @@
 use super::HANG_TIMEOUT;
 use crate::clock::Clock;
 use crate::fixtures::{ManualClock, Signer, jwks, session};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 const DEFAULT_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(50);
@@ -99,35 +100,35 @@ impl MockNode {
     }
 
     pub(super) fn set_health(&self, health: MockHealth) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.health = health;
         state.health_changed_us = state.clock.boot_us();
     }
 
     pub(super) fn set_heartbeat_interval(&self, interval: Duration) {
-        self.state().heartbeat_interval = interval;
+        self.state.lock().heartbeat_interval = interval;
     }
 
     pub(super) fn set_revocation_list(&self, index: u64, sessions: &[u8]) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.revocation_list = state.revocations(sessions);
         state.index = index;
     }
 
     pub(super) fn set_keys(&self, signers: &[&Signer]) {
-        self.state().jwks = jwks(signers);
+        self.state.lock().jwks = jwks(signers);
     }
 
     pub(super) fn set_authenticate_response(&self, status: u16, body: &Value) {
-        self.state().authenticate_response = (status, body.to_string());
+        self.state.lock().authenticate_response = (status, body.to_string());
     }
 
     pub(super) fn set_ack_status(&self, status: u16) {
-        self.state().ack_status = status;
+        self.state.lock().ack_status = status;
     }
 
     pub(super) fn revocation_event(&self, index: u64, sessions: &[u8]) -> String {
-        let revocations = self.state().revocations(sessions);
+        let revocations = self.state.lock().revocations(sessions);
         format!(
             "id: 7f3ac210.{index}\nevent: revocation\ndata: {}\n\n",
             json!({"index": index, "revocations": revocations})
@@ -136,18 +137,18 @@ impl MockNode {
 
     pub(super) fn revoke(&self, index: u64, sessions: &[u8]) {
         let event = self.revocation_event(index, sessions);
-        self.state().index = index;
+        self.state.lock().index = index;
         self.write(&event);
     }
 
     /// Writes to every open stream.
     pub(super) fn write(&self, text: &str) {
-        self.state().write(text);
+        self.state.lock().write(text);
     }
 
     /// Writes a heartbeat to every open stream, if one is due.
     pub(super) fn send_due_heartbeat(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let idle_time = Duration::from_micros(state.clock.boot_us() - state.last_write_us);
         if idle_time >= state.heartbeat_interval {
             let heartbeat = heartbeat_event(&state);
@@ -157,7 +158,7 @@ impl MockNode {
 
     /// Closes every stream and rejects new ones.
     pub(super) fn close(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.health = MockHealth::Status(503);
         state
             .streams
@@ -174,7 +175,8 @@ impl MockNode {
                 .nth(1)
                 .is_some_and(|target| target.starts_with(path))
         };
-        self.state()
+        self.state
+            .lock()
             .requests
             .iter()
             .filter(|request| matches_path(request))
@@ -185,7 +187,7 @@ impl MockNode {
     /// Returns whether the API key appeared in a request line or in a request to a public endpoint.
     pub(super) fn saw_leaked_api_key(&self) -> bool {
         let is_public = |request: &MockRequest| request.line.contains("/.well-known/");
-        self.state().requests.iter().any(|request| {
+        self.state.lock().requests.iter().any(|request| {
             request.line.contains("cfk_") || is_public(request) && request.headers.contains("cfk_")
         })
     }
@@ -194,13 +196,8 @@ impl MockNode {
     pub(super) fn wait_for_disconnect(&self) {
         self.disconnect_rx
             .lock()
-            .unwrap()
             .recv_timeout(HANG_TIMEOUT)
             .expect("subscriber should disconnect");
-    }
-
-    fn state(&self) -> MutexGuard<'_, NodeState> {
-        self.state.lock().unwrap()
     }
 }
 
@@ -263,7 +260,7 @@ fn serve(socket: TcpStream, shared_state: &Mutex<NodeState>) {
             .unwrap_or_default()
             .to_owned();
         let body = request.body.clone();
-        let mut state = shared_state.lock().unwrap();
+        let mut state = shared_state.lock();
         state.requests.push(request);
         let nonce = target
             .split("nonce=")

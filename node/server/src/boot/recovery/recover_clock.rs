@@ -53,9 +53,6 @@ pub struct RecoverClockRequest {
 
 impl RecoverClockRequest {
     /// Durably writes a request, replacing any earlier one.
-    ///
-    /// # Errors
-    /// The data directory cannot be written.
     pub fn submit(data_dir: &Path, action: ClockAction, wall_ms: u64) -> io::Result<Self> {
         let request = Self {
             data_dir: data_dir.to_owned(),
@@ -73,9 +70,6 @@ impl RecoverClockRequest {
     }
 
     /// Reads the request, if there is one.
-    ///
-    /// # Errors
-    /// Fails if the file is malformed or other users could have written it.
     pub fn find(data_dir: &Path) -> io::Result<Option<Self>> {
         let Some(text) = read_request(&data_dir.join(RECOVER_CLOCK_FILE))? else {
             return Ok(None);
@@ -110,9 +104,6 @@ impl RecoverClockRequest {
     }
 
     /// Returns and removes the response to this request, or `None` if there is no response yet.
-    ///
-    /// # Errors
-    /// The file cannot be read or removed.
     pub fn take_response(&self) -> io::Result<Option<Result<String, String>>> {
         let path = self.data_dir.join(RESPONSE_FILE);
         let Some(text) = read_request(&path)? else {

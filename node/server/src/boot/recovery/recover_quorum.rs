@@ -62,9 +62,6 @@ pub struct SurvivorReport {
 
 /// Reads a stopped node's data. The only side effect is opening and closing the store, as in a
 /// normal start.
-///
-/// # Errors
-/// Fails if the store is missing, in use, or corrupt, or if `--before` is rejected.
 pub fn inspect_survivor(config: &Config, plan: RecoveryPlan) -> Result<SurvivorReport, BootError> {
     let mut report = read_survivor(config, plan)?;
     ArchivedStore::check_destination(&config.node.data_dir)?;

@@ -28,9 +28,6 @@ pub struct ResetRootRequest {
 
 impl ResetRootRequest {
     /// Durably writes a request, replacing any earlier one.
-    ///
-    /// # Errors
-    /// The data directory cannot be written.
     pub fn submit(data_dir: &Path, key: SecretHash) -> io::Result<Self> {
         let path = data_dir.join(RESET_ROOT_FILE);
         let hex = key
@@ -45,9 +42,6 @@ impl ResetRootRequest {
     }
 
     /// Reads the request, if there is one.
-    ///
-    /// # Errors
-    /// Fails if the file is malformed or other users could have written it.
     pub fn find(data_dir: &Path) -> io::Result<Option<Self>> {
         let path = data_dir.join(RESET_ROOT_FILE);
         let Some(text) = read_request(&path)? else {
@@ -59,7 +53,6 @@ impl ResetRootRequest {
     }
 
     /// Whether the request file still exists. The node removes it once the new key takes effect.
-    #[must_use]
     pub fn is_pending(&self) -> bool {
         self.path.exists()
     }

@@ -88,9 +88,6 @@ pub(super) fn ancestors(state: &State) -> impl Iterator<Item = ClusterId> + use<
 }
 
 /// Checks that a store can be created in the data directory, without modifying it.
-///
-/// # Errors
-/// Fails if the directory already contains a store or other files.
 pub fn check_restore_target(config: &Config) -> Result<(), BootError> {
     check_owner(&config.node.data_dir)?;
     Ok(check_vacant(&config.node.data_dir)?)
@@ -333,9 +330,6 @@ pub fn open_destination(
 }
 
 /// Decrypts the backup at `path` with the cluster secrets or the passphrase, and loads its state.
-///
-/// # Errors
-/// The backup cannot be decrypted, or this release cannot read its rows.
 pub fn read_backup(
     node_secrets: &NodeSecrets,
     path: &Path,
@@ -373,9 +367,6 @@ pub fn read_backup(
 }
 
 /// Counts a backup's encrypted values, and how many of them the secrets cannot decrypt.
-///
-/// # Errors
-/// Fails if the secrets are invalid.
 pub fn count_encrypted(
     node_secrets: &NodeSecrets,
     state: &State,

@@ -44,9 +44,6 @@ pub struct ClusterMetadata {
 impl ClusterMetadata {
     /// Writes the cluster's properties to the data directory if they have changed. On a node that
     /// joined, it also updates the saved settings with the current addresses.
-    ///
-    /// # Errors
-    /// A file cannot be written.
     pub fn save(&self, data_dir: &Path) -> io::Result<()> {
         if Self::read(data_dir).as_ref() != Some(self) {
             replace_secret_file(
@@ -102,7 +99,6 @@ impl ClusterMetadata {
     }
 
     /// Returns `None` if the file is missing or unreadable.
-    #[must_use]
     pub fn read(data_dir: &Path) -> Option<Self> {
         serde_json::from_str(
             &text_file::decode(&std::fs::read(data_dir.join(METADATA_FILE)).ok()?).ok()?,
@@ -114,7 +110,6 @@ impl ClusterMetadata {
 impl Config {
     /// Warns if the issuer is a loopback HTTP URL while clients use HTTPS, because services could
     /// not fetch the public keys. `issuer` is `None` until the cluster has formed.
-    #[must_use]
     pub fn issuer_warning(&self, issuer: Option<&str>) -> Option<String> {
         let has_tls = self.api_certificate().is_some() || self.api.behind_tls_proxy;
         // A joining node inherits its cluster's issuer.
@@ -144,7 +139,6 @@ impl Config {
     }
 
     /// Like [`Self::issuer_warning`], for the cluster that the data directory belongs to.
-    #[must_use]
     pub fn stored_issuer_warning(&self) -> Option<String> {
         let metadata = ClusterMetadata::read(&self.node.data_dir);
         self.issuer_warning(
@@ -156,9 +150,6 @@ impl Config {
     }
 
     /// Checks the settings against the metadata in the data directory.
-    ///
-    /// # Errors
-    /// Returns each setting that would prevent the node from starting or rejoining its cluster.
     pub fn check_against_data_dir(&self) -> Result<(), ConfigError> {
         let Some(metadata) = ClusterMetadata::read(&self.node.data_dir) else {
             return Ok(());
@@ -242,13 +233,11 @@ pub struct JoinSettings {
 impl JoinSettings {
     /// Whether the node with this data directory has joined. If its store was deleted, it must join
     /// again.
-    #[must_use]
     pub fn has_joined(data_dir: &Path) -> bool {
         data_dir.join(JOIN_SETTINGS_FILE).exists() && belongs_to_cluster(data_dir)
     }
 
     /// Whether the node has moved its store aside in order to join again without an invitation.
-    #[must_use]
     pub fn is_rejoining(data_dir: &Path) -> bool {
         data_dir.join(REJOIN_DIR).exists()
     }
@@ -262,9 +251,6 @@ impl JoinSettings {
     }
 
     /// Writes the settings to the data directory, durably and atomically.
-    ///
-    /// # Errors
-    /// The file cannot be written.
     pub fn save(&self, data_dir: &Path) -> io::Result<()> {
         replace_secret_file(
             &data_dir.join(JOIN_SETTINGS_FILE),

@@ -32,9 +32,6 @@ impl SavedFlags {
     }
 
     /// Merges these flags into the saved ones. Any change is written durably and atomically.
-    ///
-    /// # Errors
-    /// The file cannot be read or written.
     pub fn save(self, data_dir: &Path) -> io::Result<()> {
         let previous = Self::read(data_dir)?;
         let has_only_address =
@@ -43,9 +40,6 @@ impl SavedFlags {
     }
 
     /// Like [`Self::save`], but saves `--advertise` even if no other flag is set.
-    ///
-    /// # Errors
-    /// The file cannot be read or written.
     pub fn save_all(self, data_dir: &Path) -> io::Result<()> {
         self.write(&Self::read(data_dir)?, true, data_dir)
     }

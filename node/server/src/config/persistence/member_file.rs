@@ -17,7 +17,6 @@ pub struct MemberFile(PathBuf);
 
 impl MemberFile {
     /// Returns `None` if the data directory is the file system root.
-    #[must_use]
     pub fn for_data_dir(data_dir: &Path) -> Option<Self> {
         let data_dir = std::path::absolute(data_dir).ok()?;
         let mut name = data_dir.file_name()?.to_owned();
@@ -25,16 +24,12 @@ impl MemberFile {
         Some(Self(data_dir.with_file_name(name)))
     }
 
-    #[must_use]
     pub fn path(&self) -> &Path {
         &self.0
     }
 
     /// Records this machine's membership in a multi-node cluster, or clears it if `member` is
     /// `None`. Writes only on change.
-    ///
-    /// # Errors
-    /// The file cannot be written.
     pub fn update(&self, member: Option<(NodeId, ClusterId)>) -> io::Result<()> {
         let text = member.map(|(node_id, cluster)| {
             format!("this machine runs node {node_id} of cluster {cluster}\n\nWhile this file exists, the node forms no new cluster if its data is missing.\n")
@@ -60,9 +55,6 @@ impl MemberFile {
 
 impl Config {
     /// Prevents a member whose data is missing from forming a new cluster.
-    ///
-    /// # Errors
-    /// The node would form a new cluster, but this machine already belongs to one.
     pub fn check_for_data_loss(&self) -> Result<(), ConfigError> {
         let data_dir = &self.node.data_dir;
         if !self.cluster.is_standalone() || belongs_to_cluster(data_dir) {

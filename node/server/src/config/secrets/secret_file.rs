@@ -65,9 +65,6 @@ pub(crate) fn read_request(path: &Path) -> io::Result<Option<String>> {
 }
 
 /// Reads a secret file in the data directory, if it exists.
-///
-/// # Errors
-/// The file cannot be read, or other users can read it.
 pub fn read_saved_secret(path: &Path) -> io::Result<Option<Secret>> {
     Ok(read_if_exists(path, SecretLocation::DataDir)?.map(Secret::new))
 }
@@ -127,9 +124,6 @@ impl FileAccess {
 
 /// Removes group and world access from a file owned by the current user. Ignores symlinks and
 /// missing files.
-///
-/// # Errors
-/// The permissions cannot be changed.
 pub fn restrict_permissions(path: &Path) -> io::Result<()> {
     let metadata = match std::fs::symlink_metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),

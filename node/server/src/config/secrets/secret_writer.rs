@@ -28,9 +28,6 @@ pub struct SecretWriter {
 
 impl SecretWriter {
     /// Creates a file that only its owner can read, and reserves space for a secret.
-    ///
-    /// # Errors
-    /// The file exists or cannot be written.
     pub fn create(path: &Path) -> io::Result<Self> {
         let mut writer = Self::new_file(path)?;
         writer.file.write_all_at(&[b'\n'; RESERVED_BYTES], 0)?;
@@ -41,9 +38,6 @@ impl SecretWriter {
 
     /// Opens a file to replace its content, or creates it. Only the owner and the group of an
     /// existing file keep their permissions.
-    ///
-    /// # Errors
-    /// The file cannot be written, or it is not suitable for a secret.
     pub fn create_or_open(path: &Path) -> io::Result<Self> {
         let metadata = match std::fs::metadata(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Self::create(path),
@@ -104,9 +98,6 @@ impl SecretWriter {
     }
 
     /// Durably writes the secret.
-    ///
-    /// # Errors
-    /// The file cannot be written.
     pub fn write(mut self, secret: &Secret) -> io::Result<()> {
         let mut bytes = [secret.reveal().as_bytes(), b"\n"].concat();
         let secret_len = bytes.len();
@@ -135,9 +126,6 @@ impl Drop for SecretWriter {
 }
 
 /// Durably writes a secret to a new file that only its owner can read.
-///
-/// # Errors
-/// The file already exists or cannot be written.
 pub fn create_secret_file(path: &Path, secret: &Secret) -> io::Result<()> {
     SecretWriter::new_file(path)?.write(secret)
 }
