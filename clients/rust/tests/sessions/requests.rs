@@ -228,10 +228,11 @@ async fn switch_replaces_the_claims_that_a_change_merges() {
 
 /// Runs `write` in a request during which another caller posts `body` to `path`. Returns the status,
 /// and either the user's `plan` claim or the error.
-async fn overlap<F>(path: &'static str, body: Value, write: fn(Session) -> F) -> (u16, String)
-where
-    F: Future<Output = Result<User, Error>> + 'static,
-{
+async fn overlap(
+    path: &'static str,
+    body: Value,
+    write: impl AsyncFn(Session) -> Result<User, Error> + Copy + 'static,
+) -> (u16, String) {
     let curfew = Fake::new().curfew();
     let [(name, cookie), _] = credentials(&curfew).await;
     let client = curfew.client().clone();
