@@ -116,8 +116,11 @@ def revocation_ends_streams_while_each_node_fails(site: Site) -> None:
 
 def loss_of_quorum_is_reported_as_unavailable(site: Site) -> None:
     jwt = site.login("active")
+    events, watch = site.open_streams(jwt)
     for node in site.nodes[:2]:
         node.kill()
+    assert watch.communicate()[0] == "Unavailable\n"
+    assert events.stream.read().endswith(b"data: verifier_stale\n\n")
     until("the verifier is stale", lambda: site.service.send("GET /me", bearer(jwt)).status != 200)
     site.expect(jwt, 503, "Unavailable")
     site.repair()
