@@ -106,6 +106,8 @@ class StartRequest(TypedDict):
     only lower the policy's limit. The oldest sessions are evicted, unless the policy's
     `sessions_per_user_mode` is `refuse`. Only the sessions that the API key could revoke are counted,
     and an eviction without `sessions:revoke` fails with 403."""
+    sessions_per_user_tag: NotRequired[str | None]
+    """One of `tags`. `sessions_per_user_max` then counts only this application's sessions with this tag."""
     tags: NotRequired[list[str] | None]
     """Names by which you can list, revoke, or change sessions together, such as `org:acme`. Each has up to
     128 bytes. Tags are not included in JWTs."""
@@ -193,6 +195,8 @@ class ChangeRequest(TypedDict):
     returns 409 `session_ended`. Requires the additional scope `sessions:revoke`."""
     max_age_seconds: NotRequired[int | None]
     """Lowers the maximum age, in the same way as `idle_timeout_seconds`."""
+    replace_claims: NotRequired[bool | None]
+    """If `true`, `claims` and `tags` are both required, and replace those of the session."""
     replaces_jwt: NotRequired[str | None]
     """A JWT of this session. Unless it has expired, the response contains a JWT with the new claims and no
     later expiry. Not allowed with `add_factor`."""
