@@ -26,6 +26,4 @@ pub use web::data::SessionData;
 pub use web::redirect::ReturnPath;
 pub use web::session::Session;
 
-use parking_lot::Mutex;
-
 type BoxFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;

@@ -7,8 +7,8 @@ mod leases;
 
 use super::*;
 use curfew_model::command::{
-    Command, CreateApiKey, DeleteExpired, Event, Init, Outcome, Patch, Request, Revoke,
-    RevokeApiKey, RotateApiKey, Selector, Start,
+    Command, CreateApiKey, DeleteExpired, Event, Init, Outcome, Request, Revoke, RevokeApiKey,
+    RotateApiKey, Selector, Start,
 };
 use curfew_model::domain::{
     ApiKeyId, ClusterId, CommandId, Keyring, LogIndex, Policy, Position, SecretHash, SessionId,

@@ -9,6 +9,9 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
+/// Session data that version 0.5.0 wrote contains its own records under these keys.
+const LEGACY_KEYS: [&str; 2] = ["curfew:changes", "curfew:sealed"];
+
 /// Each value is JSON text, so that no SDK alters a value that it didn't write.
 pub(crate) type Entries = BTreeMap<String, String>;
 
@@ -33,9 +36,11 @@ impl Snapshot {
             return Ok(Entries::new());
         };
         let bytes = STANDARD.decode(data).ok();
-        bytes
+        let mut entries: Entries = bytes
             .and_then(|bytes| serde_json::from_slice(&bytes).ok())
-            .ok_or_else(Error::foreign_data)
+            .ok_or_else(Error::foreign_data)?;
+        entries.retain(|key, _| !LEGACY_KEYS.contains(&key.as_str()));
+        Ok(entries)
     }
 }
 

@@ -190,7 +190,7 @@ fn old_values_are_freed_while_the_table_writer_is_busy() {
     let (blocked_tx, blocked_rx) = channel();
     let writer_gate = Arc::clone(&gate);
     let store = open_with_sync_hook(&test_dir, move |dir| {
-        if dir.ends_with("tables") && writer_gate.try_lock().is_err() {
+        if dir.ends_with("tables") && writer_gate.try_lock().is_none() {
             blocked_tx.send(()).unwrap();
             drop(writer_gate.lock());
         }

@@ -5,6 +5,9 @@
 import { isUtf8 } from "../../builtins.js";
 import { CurfewError } from "../../errors.js";
 
+/** Session data that version 0.5.0 wrote contains its own records under these keys. */
+const LEGACY_KEYS = ["curfew:changes", "curfew:sealed"];
+
 /** Maps each key to the JSON text of its value. */
 export type Entries = ReadonlyMap<string, string>;
 
@@ -21,7 +24,7 @@ export function decodeEntries(base64: string | null | undefined): Map<string, st
   for (const key of Object.keys(object)) {
     const text = (object as Record<string, unknown>)[key];
     if (typeof text !== "string") throw invalidDataError();
-    entries.set(key, text);
+    if (!LEGACY_KEYS.includes(key)) entries.set(key, text);
   }
   return entries;
 }

@@ -113,8 +113,7 @@ impl Dispute {
     }
 
     pub(crate) fn mismatches(&self) -> MutexGuard<'_, BTreeMap<NodeId, LogIndex>> {
-        let mismatches = self.mismatches.lock();
-        mismatches
+        self.mismatches.lock()
     }
 }
 

@@ -72,7 +72,7 @@ pub(crate) async fn list(call: Call) -> HandlerResult {
         revocations: page.revocations().collect(),
         position: page.position.to_string(),
         nonce,
-        freshness_fields: page.freshness_fields,
+        freshness_fields: page.freshness_fields.clone(),
         next_cursor: (page.next_cursor).map(|index| cursor::encode(CursorKind::Revocations, index)),
     };
     Ok(HttpResponse::Ok()

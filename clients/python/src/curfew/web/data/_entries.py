@@ -10,6 +10,9 @@ from typing import Any
 from ...errors import CurfewError
 from ...types import SessionAnswer
 
+_LEGACY_KEYS = ("curfew:changes", "curfew:sealed")
+"""Session data that version 0.5.0 wrote contains its own records under these keys."""
+
 
 def decode_entries(stored: SessionAnswer | None) -> dict[str, str]:
     """Maps each key to the JSON text of its value."""
@@ -18,7 +21,7 @@ def decode_entries(stored: SessionAnswer | None) -> dict[str, str]:
     entries = decode_value(base64.b64decode(stored["data"]))
     if not isinstance(entries, dict) or not all(isinstance(text, str) for text in entries.values()):
         raise invalid_data_error()
-    return entries
+    return {key: text for key, text in entries.items() if key not in _LEGACY_KEYS}
 
 
 def encode_entries(entries: dict[str, str]) -> str:

@@ -77,7 +77,7 @@ impl WriteRequest for DeleteSession {
             confirm: body_confirm,
         } = call.optional_body().await?.deserialize()?;
         let query_confirm = call
-            .criteria
+            .query
             .get("confirm")
             .map(|text| ConfirmLevel::parse(Some(text)))
             .transpose()?;
