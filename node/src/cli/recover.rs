@@ -369,7 +369,7 @@ mod tests {
     ) -> std::thread::JoinHandle<RecoverClockRequest> {
         let dir = dir.to_owned();
         let lock = std::fs::File::create(dir.join("LOCK")).unwrap();
-        lock.lock();
+        lock.lock().unwrap();
         std::thread::spawn(move || {
             let _lock = lock;
             loop {
@@ -461,7 +461,7 @@ mod tests {
     fn request_is_canceled_if_running_node_does_not_respond() {
         let dir = tempfile::tempdir().unwrap();
         let lock = std::fs::File::create(dir.path().join("LOCK")).unwrap();
-        lock.lock();
+        lock.lock().unwrap();
         let (result, _) = run(dir.path(), false, true, WALL_MS, Duration::ZERO);
         assert!(result.unwrap_err().to_string().contains("is withdrawn"));
         assert_eq!(RecoverClockRequest::find(dir.path()).unwrap(), None);

@@ -5,9 +5,6 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use curfew_model::domain::{LogIndex, decode_exact};
 use curfew_service::error::Problem;
 
-/// The number of characters in a cursor.
-pub(crate) const LENGTH: usize = 12;
-
 /// The list that a cursor belongs to. Other lists reject the cursor.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum CursorKind {
