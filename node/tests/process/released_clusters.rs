@@ -111,6 +111,14 @@ fn assert_cluster_keeps_writes(name: &str) {
         assert_eq!(node.differences(&sample.manifest.sessions), [], "node {id}");
     }
 
+    wait_until("the previous release can't open the directories", || {
+        let header = |id| fs::read_to_string(sample.data_dir(id).join("FORMAT")).expect("a header");
+        NODES
+            .into_iter()
+            .all(|id| header(id).contains("format 5"))
+            .then_some(())
+    });
+
     // The lagging node has now applied entries that the others applied under the old release.
     let [token, _] = nodes[0].api().create_session("after-the-upgrade");
     wait_until("the nodes have the same state", || {

@@ -29,7 +29,7 @@ fn create_admin_session(node: HttpNode, user: &str) -> HttpSession {
 }
 
 #[test]
-fn taking_a_claim_away_applies_immediately_by_default() {
+fn any_change_of_claims_applies_immediately_by_default() {
     let (node, _stopper) = start_node("http-change-default");
     let claims = json!({"role": "admin", "org": {"id": 1}, "groups": ["a", "b"]});
     for (update, is_immediate) in [
@@ -47,7 +47,7 @@ fn taking_a_claim_away_applies_immediately_by_default() {
             false,
         ),
         (json!({"claims": {"role": "admin", "absent": null}}), false),
-        (json!({"claims": {"plan": "pro"}}), false),
+        (json!({"claims": {"plan": "pro"}}), true),
         (json!({"attributes": {"theme": "dark"}}), false),
     ] {
         let session = node.create_session_with(&json!({"user_id": "ada", "claims": claims}));

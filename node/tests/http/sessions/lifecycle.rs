@@ -234,7 +234,14 @@ fn unknown_session_is_reported_as_not_found() {
     }
     node.get("/v1/sessions/ses_AAAAAAAAAAAAAAAAAAAAAA")
         .expect(404, "session_not_found");
-    // A malformed ID gets the same response as an unknown ID.
+    let unknown = json!({"session_id": "ses_AAAAAAAAAAAAAAAAAAAAAA", "reason": ""});
+    assert_eq!(
+        node.post("/v1/sessions/revoke", &unknown)
+            .expect(200, "")
+            .body["revoked"],
+        0
+    );
+    // A malformed ID is not found either, and revoking it is an error.
     for id in [
         "ses_x",
         "x",
@@ -245,21 +252,10 @@ fn unknown_session_is_reported_as_not_found() {
             .expect(404, "session_not_found");
         node.get(&format!("/v1/sessions/{id}/explain"))
             .expect(404, "session_not_found");
-        assert_eq!(
-            node.request("DELETE", &format!("/v1/sessions/{id}"), None)
-                .expect(200, "")
-                .body["revoked"],
-            0
-        );
-        assert_eq!(
-            node.post(
-                "/v1/sessions/revoke",
-                &json!({"session_id": id, "reason": ""})
-            )
-            .expect(200, "")
-            .body["revoked"],
-            0
-        );
+        node.request("DELETE", &format!("/v1/sessions/{id}"), None)
+            .expect(400, "invalid_field");
+        node.post("/v1/sessions/revoke", &json!({"session_id": id}))
+            .expect(400, "invalid_field");
     }
     node.request(
         "PATCH",

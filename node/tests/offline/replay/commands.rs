@@ -340,7 +340,8 @@ impl Generator<'_> {
         self.one_in_at_27(4).then(|| RequestGuard {
             id: [self.one_of([1, 2]); 16],
             after: self.one_of([0, self.state.last_applied()]),
-            started_at: None,
+            started_at: (self.state.has_level(28) && self.one_in(2))
+                .then(|| Timestamp(self.now.0.saturating_sub(self.random_below(60_000)))),
         })
     }
 
