@@ -173,12 +173,15 @@ class Load:
         await asyncio.gather(*(store(self.keys[first::8]) for first in range(8)))
         return tokens
 
+    def pick_keys(self, count: int) -> list[str]:
+        return self.random.choices(self.keys, k=count)
+
     async def save(self, redis: Connection) -> None:
         key = self.random.choice(self.keys)
         self.count(await redis.command("SET", key, login_value(key, CART)))
 
     async def read_many(self, redis: Connection) -> None:
-        self.count(await redis.command("MGET", *self.random.sample(self.keys, self.random.choice([50, 500, 1_500]))))
+        self.count(await redis.command("MGET", *self.pick_keys(self.random.choice([50, 500, 1_500]))))
 
     async def put_data(self, api: Connection) -> None:
         self.count(await api.request("PUT", f"/v1/sessions/{self.random.choice(self.session_ids)}/data", CART * 3))
@@ -221,7 +224,7 @@ class Load:
         await api.reader.read()
 
     async def never_read_replies(self, redis: Connection) -> None:
-        await stall(redis, b"".join(encode_command("GET", key) for key in self.random.sample(self.keys, 1_000)))
+        await stall(redis, b"".join(encode_command("GET", key) for key in self.pick_keys(1_000)))
 
     async def never_read_responses(self, api: Connection) -> None:
         await stall(api, encode_request("GET", f"/v1/sessions/{self.random.choice(self.session_ids)}/data") * 300)
