@@ -76,7 +76,7 @@ export interface components {
              *     A session stored through the Redis-compatible endpoint keeps its key. An anonymous session cannot have factors.
              */
             add_factor?: components["schemas"]["FactorRequest"] | null;
-            /** @description When the change takes effect for JWTs. The default is `now` if the update changes or removes a claim, or if `confirm` is `everywhere`. Otherwise, it is `next_jwt`. */
+            /** @description When the change takes effect for JWTs. The default is `now` if the update adds, changes, or removes a claim, or if `confirm` is `everywhere`. Otherwise, it is `next_jwt`. */
             apply?: components["schemas"]["Apply"] | null;
             /** @description A merge patch (RFC 7396), in which `null` removes a field. */
             attributes?: {
@@ -98,9 +98,10 @@ export interface components {
              * @description Lowers the maximum age, in the same way as `idle_timeout_seconds`.
              */
             max_age_seconds?: number | null;
+            /** @description If `true`, `claims` replaces all of the session's claims instead of being merged. Use it to switch organizations. Requires both `claims` and `tags`. */
+            replace_claims?: boolean | null;
             /** @description A JWT of this session. Unless it has expired, the response contains a JWT with the new claims and no later expiry. Not allowed with `add_factor`. */
             replaces_jwt?: string | null;
-            replace_claims?: boolean;
             /** @description Replaces all of the session's tags. Like the next two fields, it applies immediately. */
             tags?: string[] | null;
         };
@@ -109,8 +110,8 @@ export interface components {
             /** @description If `true`, the selection may span applications that don't share their users. Otherwise, that fails with 409 `user_ambiguous`. */
             all_applications?: boolean | null;
             /** @description Narrows the selection to this application and, if the API key may change their sessions, those that share its users. */
-            application?: string | null;
-            /** @description A merge patch (RFC 7396) for each session's claims, in which `null` removes a claim. */
+            application?: string;
+            /** @description A merge patch (RFC 7396) for each session's claims, in which `null` removes a claim. If the result would be too large for any of the sessions, the node changes none. */
             claims?: {
                 [key: string]: unknown;
             } | null;
@@ -119,25 +120,25 @@ export interface components {
             /** @description If `true`, only counts the selected sessions. Requires the additional scope `sessions:read`. */
             dry_run?: boolean | null;
             /** @description A session to leave unchanged. */
-            except_session_id?: string | null;
+            except_session_id?: string;
             /**
              * Format: uint64
              * @description Lowers the idle timeout. Requires the additional scope `sessions:revoke`.
              */
             idle_timeout_seconds?: number | null;
             /** @description Narrows the selection to the sessions created before this time. */
-            issued_before?: components["schemas"]["At"] | null;
+            issued_before?: components["schemas"]["At"];
             /**
              * Format: uint64
              * @description Lowers the maximum age. Requires the additional scope `sessions:revoke`.
              */
             max_age_seconds?: number | null;
             /** @description Selects the sessions that are linked to the identity provider with this name. */
-            provider?: string | null;
+            provider?: string;
             /** @description Selects the sessions with this tag. */
-            tag?: string | null;
+            tag?: string;
             /** @description Selects this user's sessions. */
-            user_id?: string | null;
+            user_id?: string;
         };
         /**
          * @description How far a revocation must propagate before the node responds.
@@ -230,6 +231,11 @@ export interface components {
             /** Format: uint64 */
             total: number;
         };
+        /**
+         * @description A write can include a change that overlaps its request, but a revocation rules the write out.
+         * @enum {string}
+         */
+        OperationKind: "revocation" | "change";
         /** @description An error (RFC 9457). Branch on `code`. `docs/reference/http-api.md` explains how to handle each code. */
         Problem: {
             code: string;
@@ -262,9 +268,9 @@ export interface components {
              *
              *     When combined with `user_id`, `tag`, or `provider`, those sessions are revoked in that application and in the applications that share its users. If no application, API key, or session has this name, the node returns 400.
              */
-            application?: string | null;
+            application?: string;
             /** @description Logs a browser out: revokes all of its sessions, and rejects logins and data writes with this ID for a minute. Send it alone, or with the browser's `session_id`, `session_token`, or `session_jwt`. */
-            browser_id?: string | null;
+            browser_id?: string;
             /**
              * @description How far the revocation must propagate before the node responds. The default is `quorum`.
              *
@@ -276,25 +282,25 @@ export interface components {
             /** @description If `true`, only counts the sessions. With the `consistency=local` parameter, the node counts them from its local state. */
             dry_run?: boolean | null;
             /** @description With `user_id`, `tag`, or `provider`, a session to keep active. */
-            except_session_id?: string | null;
+            except_session_id?: string;
             /** @description Revokes all sessions created before this time, which also requires `admin:write`. When combined with `user_id`, `tag`, or `provider`, it only narrows them and does not require `admin:write`. */
-            issued_before?: components["schemas"]["At"] | null;
+            issued_before?: components["schemas"]["At"];
             /** @description Revokes the sessions that are linked to the identity provider with this name. */
-            provider?: string | null;
+            provider?: string;
             /** @description The reason for the revocation, which verifiers receive in the revocation feed. */
             reason?: string | null;
             /** @description If `true`, the same write replaces the token of the session in `except_session_id`, so that no copy of its token or JWTs survives. Store the new token from the response. Requires `user_id` and the additional scope `sessions:write`, and is not allowed for a stored session. */
             replace_token?: boolean | null;
-            /** @description Revokes one session. Send exactly one of `session_id`, `session_token`, `session_jwt`, `application`, and `issued_before`. Alternatively, send any of `user_id`, `tag`, and `provider`, which you can narrow with the last two. A session must then meet every condition. */
-            session_id?: string | null;
+            /** @description Revokes one session. Send exactly one of `session_id`, `session_token`, `session_jwt`, `application`, and `issued_before`. Alternatively, send any of `user_id`, `tag`, and `provider`, which you can narrow with the last two. A session must then meet every condition. Omit the fields that you don't use, because a null or empty one is an error. */
+            session_id?: string;
             /** @description Revokes the session that this JWT belongs to. */
-            session_jwt?: string | null;
+            session_jwt?: string;
             /** @description Revokes the session that this token belongs to. */
-            session_token?: string | null;
+            session_token?: string;
             /** @description Revokes the sessions with this tag. As for `user_id`, the selection must be unambiguous. */
-            tag?: string | null;
+            tag?: string;
             /** @description Revokes all of this user's sessions. If your API key reaches several applications that don't share their users, and the ID has sessions in more than one of them, also send `application` or `all_applications`. Otherwise, the node returns 409 `user_ambiguous`. */
-            user_id?: string | null;
+            user_id?: string;
         };
         /** @description Who revoked a session, and why. */
         RevokedShape: {
@@ -333,11 +339,6 @@ export interface components {
             index?: number;
             /** @description When `session_jwt` expires. Included only with that field. */
             jwt_expires_at?: string | null;
-            /**
-             * Format: uint64
-             * @description The number of verifiers that didn't subscribe to changes, and therefore accept older JWTs until they expire. `null` if a node did not respond.
-             */
-            older_verifiers?: number | null;
             /** @description The log position. Send it as `Curfew-Position` to read data that is at least this recent. */
             position?: string;
             /** @description Takes the place of `session_token` in a session with rotation. A refresh includes it only if there is a successor; otherwise, keep the current token. */
@@ -428,16 +429,11 @@ export interface components {
              * @description The log index of the change.
              */
             index: number;
-            /**
-             * Format: uint64
-             * @description The number of verifiers that didn't subscribe to changes, and therefore accept older JWTs until they expire. `null` if a node did not respond.
-             */
-            older_verifiers: number | null;
             /** @description The log position. Send it as `Curfew-Position` to read data that is at least this recent. */
             position: string;
             /**
              * Format: uint64
-             * @description The number of sessions that were revoked instead, because they were past a new limit or their claims no longer fit.
+             * @description The number of sessions that were revoked instead, because they were past a new limit.
              */
             revoked: number;
         };
@@ -546,8 +542,9 @@ export interface components {
              * @description Limits the user's concurrent sessions, including this one. It applies only to this login and can only lower the policy's limit. The oldest sessions are evicted, unless the policy's `sessions_per_user_mode` is `refuse`. Only the sessions that the API key could revoke are counted, and an eviction without `sessions:revoke` fails with 403.
              */
             sessions_per_user_max?: number | null;
+            /** @description One of `tags`. `sessions_per_user_max` then counts and evicts only this application's sessions that have this tag, such as those in one organization. */
             sessions_per_user_tag?: string | null;
-            /** @description Names by which you can list, revoke, or change sessions together, such as `org:acme`. Each has up to 128 bytes. Tags are not included in JWTs. */
+            /** @description Names by which you can list, revoke, or change sessions together, such as `org:acme`. Each has up to 128 bytes. JWTs contain only a digest of the tags, in `curfew_tags`. */
             tags?: string[] | null;
             /**
              * Format: uint64
@@ -619,6 +616,12 @@ export interface components {
              * @description The operation's age when the write was rejected.
              */
             age_ms: number;
+            /**
+             * Format: uint64
+             * @description The operation's cluster time, in milliseconds since the Unix epoch.
+             */
+            at_ms: number;
+            kind: components["schemas"]["OperationKind"];
             /** @description Send this as `Curfew-After` if the operation is older than your request. */
             position: string;
         };
@@ -695,6 +698,7 @@ export type FactorShape = components['schemas']['FactorShape'];
 export type InProgress = components['schemas']['InProgress'];
 export type NodeProgress = components['schemas']['NodeProgress'];
 export type Nodes = components['schemas']['Nodes'];
+export type OperationKind = components['schemas']['OperationKind'];
 export type Problem = components['schemas']['Problem'];
 export type RefreshRequest = components['schemas']['RefreshRequest'];
 export type RevokeRequest = components['schemas']['RevokeRequest'];

@@ -107,10 +107,11 @@ class StartRequest(TypedDict):
     `sessions_per_user_mode` is `refuse`. Only the sessions that the API key could revoke are counted,
     and an eviction without `sessions:revoke` fails with 403."""
     sessions_per_user_tag: NotRequired[str | None]
-    """One of `tags`. `sessions_per_user_max` then counts only this application's sessions with this tag."""
+    """One of `tags`. `sessions_per_user_max` then counts and evicts only this application's sessions that
+    have this tag, such as those in one organization."""
     tags: NotRequired[list[str] | None]
     """Names by which you can list, revoke, or change sessions together, such as `org:acme`. Each has up to
-    128 bytes. Tags are not included in JWTs."""
+    128 bytes. JWTs contain only a digest of the tags, in `curfew_tags`."""
     ttl_seconds: NotRequired[int | None]
     """The session's lifetime. The policy sets the default and the maximum."""
     visitor_token: NotRequired[str | None]
@@ -181,8 +182,8 @@ class ChangeRequest(TypedDict):
     disable both.  A session stored through the Redis-compatible endpoint keeps its key. An anonymous
     session cannot have factors."""
     apply: NotRequired[Apply | None]
-    """When the change takes effect for JWTs. The default is `now` if the update changes or removes a
-    claim, or if `confirm` is `everywhere`. Otherwise, it is `next_jwt`."""
+    """When the change takes effect for JWTs. The default is `now` if the update adds, changes, or removes
+    a claim, or if `confirm` is `everywhere`. Otherwise, it is `next_jwt`."""
     attributes: NotRequired[dict[str, Any] | None]
     """A merge patch (RFC 7396), in which `null` removes a field."""
     claims: NotRequired[dict[str, Any] | None]
@@ -196,7 +197,8 @@ class ChangeRequest(TypedDict):
     max_age_seconds: NotRequired[int | None]
     """Lowers the maximum age, in the same way as `idle_timeout_seconds`."""
     replace_claims: NotRequired[bool | None]
-    """If `true`, `claims` and `tags` are both required, and replace those of the session."""
+    """If `true`, `claims` replaces all of the session's claims instead of being merged. Use it to switch
+    organizations. Requires both `claims` and `tags`."""
     replaces_jwt: NotRequired[str | None]
     """A JWT of this session. Unless it has expired, the response contains a JWT with the new claims and no
     later expiry. Not allowed with `add_factor`."""
@@ -209,13 +211,13 @@ class RevokeRequest(TypedDict):
 
     all_applications: NotRequired[bool | None]
     """With `user_id` or `tag`, revokes that name in every application that your API key reaches."""
-    application: NotRequired[str | None]
+    application: NotRequired[str]
     """Revokes all sessions created by this application's API keys. Use it after a key has leaked, and
     revoke the key first. To revoke the sessions of a different application, the API key also needs
     `admin:write`.  When combined with `user_id`, `tag`, or `provider`, those sessions are revoked in
     that application and in the applications that share its users. If no application, API key, or
     session has this name, the node returns 400."""
-    browser_id: NotRequired[str | None]
+    browser_id: NotRequired[str]
     """Logs a browser out: revokes all of its sessions, and rejects logins and data writes with this ID for
     a minute. Send it alone, or with the browser's `session_id`, `session_token`, or `session_jwt`."""
     confirm: NotRequired[Confirm | None]
@@ -231,12 +233,12 @@ class RevokeRequest(TypedDict):
     dry_run: NotRequired[bool | None]
     """If `true`, only counts the sessions. With the `consistency=local` parameter, the node counts them
     from its local state."""
-    except_session_id: NotRequired[str | None]
+    except_session_id: NotRequired[str]
     """With `user_id`, `tag`, or `provider`, a session to keep active."""
-    issued_before: NotRequired[At | None]
+    issued_before: NotRequired[At]
     """Revokes all sessions created before this time, which also requires `admin:write`. When combined with
     `user_id`, `tag`, or `provider`, it only narrows them and does not require `admin:write`."""
-    provider: NotRequired[str | None]
+    provider: NotRequired[str]
     """Revokes the sessions that are linked to the identity provider with this name."""
     reason: NotRequired[str | None]
     """The reason for the revocation, which verifiers receive in the revocation feed."""
@@ -244,17 +246,18 @@ class RevokeRequest(TypedDict):
     """If `true`, the same write replaces the token of the session in `except_session_id`, so that no copy
     of its token or JWTs survives. Store the new token from the response. Requires `user_id` and the
     additional scope `sessions:write`, and is not allowed for a stored session."""
-    session_id: NotRequired[str | None]
+    session_id: NotRequired[str]
     """Revokes one session. Send exactly one of `session_id`, `session_token`, `session_jwt`,
     `application`, and `issued_before`. Alternatively, send any of `user_id`, `tag`, and `provider`,
-    which you can narrow with the last two. A session must then meet every condition."""
-    session_jwt: NotRequired[str | None]
+    which you can narrow with the last two. A session must then meet every condition. Omit the fields
+    that you don't use, because a null or empty one is an error."""
+    session_jwt: NotRequired[str]
     """Revokes the session that this JWT belongs to."""
-    session_token: NotRequired[str | None]
+    session_token: NotRequired[str]
     """Revokes the session that this token belongs to."""
-    tag: NotRequired[str | None]
+    tag: NotRequired[str]
     """Revokes the sessions with this tag. As for `user_id`, the selection must be unambiguous."""
-    user_id: NotRequired[str | None]
+    user_id: NotRequired[str]
     """Revokes all of this user's sessions. If your API key reaches several applications that don't share
     their users, and the ID has sessions in more than one of them, also send `application` or
     `all_applications`. Otherwise, the node returns 409 `user_ambiguous`."""
@@ -270,28 +273,29 @@ class ChangeSessionsRequest(TypedDict):
     all_applications: NotRequired[bool | None]
     """If `true`, the selection may span applications that don't share their users. Otherwise, that fails
     with 409 `user_ambiguous`."""
-    application: NotRequired[str | None]
+    application: NotRequired[str]
     """Narrows the selection to this application and, if the API key may change their sessions, those that
     share its users."""
     claims: NotRequired[dict[str, Any] | None]
-    """A merge patch (RFC 7396) for each session's claims, in which `null` removes a claim."""
+    """A merge patch (RFC 7396) for each session's claims, in which `null` removes a claim. If the result
+    would be too large for any of the sessions, the node changes none."""
     confirm: NotRequired[Confirm | None]
     """How far the change must propagate before the node responds. The default is `quorum`."""
     dry_run: NotRequired[bool | None]
     """If `true`, only counts the selected sessions. Requires the additional scope `sessions:read`."""
-    except_session_id: NotRequired[str | None]
+    except_session_id: NotRequired[str]
     """A session to leave unchanged."""
     idle_timeout_seconds: NotRequired[int | None]
     """Lowers the idle timeout. Requires the additional scope `sessions:revoke`."""
-    issued_before: NotRequired[At | None]
+    issued_before: NotRequired[At]
     """Narrows the selection to the sessions created before this time."""
     max_age_seconds: NotRequired[int | None]
     """Lowers the maximum age. Requires the additional scope `sessions:revoke`."""
-    provider: NotRequired[str | None]
+    provider: NotRequired[str]
     """Selects the sessions that are linked to the identity provider with this name."""
-    tag: NotRequired[str | None]
+    tag: NotRequired[str]
     """Selects the sessions with this tag."""
-    user_id: NotRequired[str | None]
+    user_id: NotRequired[str]
     """Selects this user's sessions."""
 
 
@@ -445,9 +449,6 @@ class SessionAnswer(TypedDict):
     """The log index of the change."""
     jwt_expires_at: NotRequired[str]
     """When `session_jwt` expires. Included only with that field."""
-    older_verifiers: NotRequired[int | None]
-    """The number of verifiers that didn't subscribe to changes, and therefore accept older JWTs until they
-    expire. `null` if a node did not respond."""
     position: NotRequired[str]
     """The log position. Send it as `Curfew-Position` to read data that is at least this recent."""
     refresh_token: NotRequired[str]
@@ -564,14 +565,10 @@ class SessionsChanged(TypedDict):
     """The time since the node received the request, in milliseconds."""
     index: int
     """The log index of the change."""
-    older_verifiers: int | None
-    """The number of verifiers that didn't subscribe to changes, and therefore accept older JWTs until they
-    expire. `null` if a node did not respond."""
     position: str
     """The log position. Send it as `Curfew-Position` to read data that is at least this recent."""
     revoked: int
-    """The number of sessions that were revoked instead, because they were past a new limit or their claims
-    no longer fit."""
+    """The number of sessions that were revoked instead, because they were past a new limit."""
 
 
 class SessionPage(TypedDict):
