@@ -543,7 +543,7 @@ export interface components {
              */
             sessions_per_user_max?: number | null;
             /** @description One of `tags`. `sessions_per_user_max` then counts and evicts only this application's sessions that have this tag, such as those in one organization. */
-            sessions_per_user_tag?: string | null;
+            sessions_per_user_tag?: string;
             /** @description Names by which you can list, revoke, or change sessions together, such as `org:acme`. Each has up to 128 bytes. JWTs contain only a digest of the tags, in `curfew_tags`. */
             tags?: string[] | null;
             /**

@@ -14,7 +14,7 @@ import type {
 import { type Call, FailoverTransport, type Transport } from "./transport.js";
 import { checkIdToken } from "./id-token.js";
 import type { RequestScope } from "./request-scope.js";
-import { checkSelector, mayWait, type Selector, toSelector } from "./selector.js";
+import { checkSelector, LOGIN_CRITERIA, mayWait, type Selector, toSelector } from "./selector.js";
 import type { Untyped } from "./untyped.js";
 import { checkOptions } from "../options.js";
 import { resolveSettings, type Settings } from "../settings.js";
@@ -111,6 +111,7 @@ export class Client {
   async start(request: StartRequest, options?: WriteOptions): Promise<VisitorSession>;
   async start(request: StartRequest, options?: WriteOptions): Promise<SessionAnswer> {
     checkIdToken("start: id_token", request.id_token);
+    checkSelector(request, LOGIN_CRITERIA);
     return this.#write("POST", "/v1/sessions", request, options);
   }
 

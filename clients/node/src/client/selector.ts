@@ -4,14 +4,15 @@ import { checkOptions } from "../options.js";
 const FILTERS = ["user_id", "tag", "provider", "application", "issued_before", "except_session_id"] as const;
 const FIELDS = [...FILTERS, "all_applications"] as const;
 const CRITERIA = [...FILTERS, "session_id", "session_token", "session_jwt", "browser_id"];
+export const LOGIN_CRITERIA = ["sessions_per_user_tag"];
 
 /** Selects the sessions that match all of its fields. It requires `user_id`, `tag`, or `provider`. */
 export type Selector = Pick<ChangeSessionsRequest, (typeof FIELDS)[number]>;
 
 /** Throws if a criterion has no value in JSON, because a request without it would select more sessions. */
-export function checkSelector(selector: object): void {
+export function checkSelector(selector: object, criteria = CRITERIA): void {
   const sent = JSON.parse(JSON.stringify(selector)) as Record<string, unknown>;
-  const missing = CRITERIA.find((name) => name in selector && (sent[name] ?? "") === "");
+  const missing = criteria.find((name) => name in selector && (sent[name] ?? "") === "");
   if (missing !== undefined)
     throw new TypeError(`${missing} has no value; to select sessions regardless of it, omit the field`);
 }

@@ -10,6 +10,7 @@ import type {
   StartRequest,
 } from "../client/api.js";
 import type { RequestScope } from "../client/request-scope.js";
+import { checkSelector, LOGIN_CRITERIA } from "../client/selector.js";
 import { RequestRefused, toEndReason } from "../errors.js";
 import { isRefreshToken } from "../web/cookies/session-cookie.js";
 import { peekClaims } from "../web/identity/jwt.js";
@@ -166,6 +167,7 @@ export class Store {
 
   start(request: StartRequest & { replaces_token?: string | null }, scope: RequestScope | null = null): SessionRecord {
     checkFields(request, START_FIELDS);
+    checkSelector(request, LOGIN_CRITERIA);
     if (request.id_token != null && request.user_id == null)
       throw apiError(400, "invalid_field", "id_token is for a login; send it with user_id");
     if (request.rotation && (request.user_id == null || request.actor))
@@ -188,9 +190,9 @@ export class Store {
     if (limit != null && (!Number.isInteger(limit) || limit < 1 || request.user_id == null || request.actor)) {
       throw apiError(400, "invalid_field", "sessions_per_user_max must be at least 1, with user_id and no actor");
     }
-    const limitTag = request.sessions_per_user_tag ?? null;
-    if (limitTag !== null && (limit == null || request.tags?.includes(limitTag) !== true))
-      throw apiError(400, "invalid_field", "sessions_per_user_tag requires sessions_per_user_max, and must be in tags");
+    const limitTag = request.sessions_per_user_tag;
+    if (limitTag !== undefined && request.tags?.includes(limitTag) !== true)
+      throw apiError(400, "invalid_field", "sessions_per_user_tag must be in tags");
     const bytes = request.data == null ? null : Buffer.from(request.data, "base64");
     if (bytes !== null && bytes.length > DATA_MAX_BYTES)
       throw apiError(400, "session_data_too_large", "data exceeds session_data_max_bytes");

@@ -22,6 +22,13 @@ beforeEach(() => {
 describe("organizations in the fake cluster", () => {
   const sessions = new Sessions();
   testOrganizations(() => sessions);
+
+  test("a limit's tag has no effect without a limit", async () => {
+    const login = { user_id: "ada", tags: ["org:a"], sessions_per_user_tag: "org:a" };
+    const { session } = await sessions.client.start(login);
+    await sessions.client.start(login);
+    assert.equal((await sessions.client.get(session.session_id)).session.status, "active");
+  });
 });
 
 test("adding, changing, or removing a claim invalidates earlier JWTs, unless the caller waits", async () => {

@@ -35,6 +35,7 @@ OVERLAP_RETRIES_MAX = 4
 """Limits how often a write is resent to find out whether an operation came before its request."""
 SESSION_CRITERIA = ("session_id", "session_token", "session_jwt", "browser_id")
 CRITERIA = (*SESSION_CRITERIA, "user_id", "tag", "provider", "application", "issued_before", "except_session_id")
+LOGIN_CRITERIA = ("sessions_per_user_tag",)
 OMITTED = sentinel("OMITTED")
 """The default for a criterion, which must not be ``None``."""
 is_probing = ContextVar("is_probing", default=False)
@@ -63,6 +64,7 @@ class Pause:
 
 def start(user_id: str | None, options: Mapping[str, Any]) -> Call:
     check_id_token(options)
+    check_selector(options, LOGIN_CRITERIA)
     body = dict(options) if user_id is None else {"user_id": user_id, **options}
     return Call("POST", "/v1/sessions", body, is_write=True)
 
@@ -118,9 +120,9 @@ def operation(action: str, body: Mapping[str, Any]) -> Call:
     return Call("POST", f"/v1/sessions/{action}", body, is_write=True, may_wait=may_wait)
 
 
-def check_selector(fields: Mapping[str, Any]) -> None:
+def check_selector(fields: Mapping[str, Any], criteria: tuple[str, ...] = CRITERIA) -> None:
     """Raises if a criterion has no value, as after a failed lookup. Ignoring it would select more sessions."""
-    for name in filter(fields.__contains__, CRITERIA):
+    for name in filter(fields.__contains__, criteria):
         if fields[name] is None:
             raise TypeError(f"{name} is None; pass a value, or omit it to select sessions regardless of it")
         if fields[name] == "":

@@ -106,7 +106,7 @@ class StartRequest(TypedDict):
     only lower the policy's limit. The oldest sessions are evicted, unless the policy's
     `sessions_per_user_mode` is `refuse`. Only the sessions that the API key could revoke are counted,
     and an eviction without `sessions:revoke` fails with 403."""
-    sessions_per_user_tag: NotRequired[str | None]
+    sessions_per_user_tag: NotRequired[str]
     """One of `tags`. `sessions_per_user_max` then counts and evicts only this application's sessions that
     have this tag, such as those in one organization."""
     tags: NotRequired[list[str] | None]

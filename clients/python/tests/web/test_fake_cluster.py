@@ -224,3 +224,12 @@ def test_assurance_levels_match_the_default_policy(cluster: Cluster) -> None:
     assert {
         name: [combination.split() for combination in combinations] for name, combinations in LEVELS.items()
     } == levels
+
+
+def test_limit_tag_needs_a_value_but_no_limit(curfew: StandIn) -> None:
+    first = curfew.login("ada", tags=["org:a"])
+    Client().start("ada", tags=["org:a"], sessions_per_user_tag="org:a")
+    missing: Any = None
+    with pytest.raises(TypeError, match="sessions_per_user_tag is None"):
+        curfew.login("ada", sessions_per_user_max=1, sessions_per_user_tag=missing)
+    assert Client().get(first.session_id)["session"]["status"] == "active"

@@ -190,6 +190,31 @@ def test_login_confines_its_limit_to_a_tag(web: Web) -> None:
         run(client.start("limited", tags=["org:b"], sessions_per_user_max=1, sessions_per_user_tag="org:a"))
 
 
+@pytest.mark.parametrize(("tag", "error"), [(None, TypeError), ("", ValueError)])
+def test_login_rejects_a_limit_tag_without_a_value(web: Web, tag: Any, error: type[Exception]) -> None:
+    client = web.nodes.client
+    session_id = run(client.start("unlimited", tags=["org:a"]))["session"]["session_id"]
+    with pytest.raises(error, match="sessions_per_user_tag is"):
+        run(client.start("unlimited", sessions_per_user_max=1, sessions_per_user_tag=tag))
+    with pytest.raises(error, match="sessions_per_user_tag is"):
+        run(open_session(web).login("unlimited", sessions_per_user_max=1, sessions_per_user_tag=tag))
+    assert run(client.get(session_id))["session"]["status"] == "active"
+
+
+def test_guard_asks_for_a_new_jwt_after_a_change(web: Web) -> None:
+    started = run(web.nodes.client.start("changed"))
+    run(web.nodes.client.change(started["session"]["session_id"], claims={"role": "guest"}, confirm="everywhere"))
+    with pytest.raises(LoginRequired, match=r"^the session has changed; get a new JWT with the session token$"):
+        open_with(web, started["session_jwt"]).require()
+
+
+def test_superseded_response_does_not_claim_a_logout(web: Web) -> None:
+    error = RequestRefused("a revocation overlaps", code="request_superseded", status=409)
+    response = response_for_error(error, open_session(web).state.request)
+    assert response is not None
+    assert b'"Your access changed while this request was in progress. Try again."' in response.body
+
+
 @pytest.mark.parametrize("method", ["totp", "hotp"])
 def test_one_time_passwords_reach_aal2_and_a_missing_level_is_explained(web: Web, method: str) -> None:
     session = open_session(web)

@@ -71,7 +71,10 @@ export function testOrganizations(getSessions: () => Sessions): void {
     stepUp.require({ acr: "aal2" });
     assert.equal(stepUp.claims?.plan, "max");
     await client().revoke({ tag });
-    await assert.rejects(login.login("ada", { tags: [tag] }), { code: "request_superseded", message: /Sign in again/ });
+    await assert.rejects(login.login("ada", { tags: [tag] }), {
+      code: "request_superseded",
+      message: "Your access changed while this request was in progress. Try again.",
+    });
   });
 
   test("claims that don't fit fail a bulk change or a login, and end no session", async () => {
@@ -98,6 +101,18 @@ export function testOrganizations(getSessions: () => Sessions): void {
     for await (const { session_id } of client().list(user_id)) active.push(session_id);
     assert.deepEqual(active.sort(), [elsewhere.session.session_id, login.sessionId].sort());
     await assert.rejects(start({ user_id, ...limit }), { code: "invalid_field" });
+  });
+
+  test("a login whose limit has a tag without a value fails and evicts nobody", async () => {
+    const user_id = randomUUID();
+    const { session } = await start({ user_id, tags: [newTag()] });
+    const error = { name: "TypeError", message: /^sessions_per_user_tag has no value/ };
+    for (const tag of [null, undefined, ""]) {
+      const limit = { sessions_per_user_max: 1, sessions_per_user_tag: tag as never };
+      await assert.rejects(start({ user_id, ...limit }), error);
+      await assert.rejects((await open()).login(user_id, limit), error);
+    }
+    assert.equal((await client().get(session.session_id)).session.status, "active");
   });
 
   test("a malformed session ID is an error", async () => {

@@ -255,11 +255,12 @@ class Core:
         self.keys_changed()
 
 
+CHANGED_MESSAGE = "the session has changed; get a new JWT with the session token"
 _MESSAGES = {
     "token_expired": "the JWT has expired",
     "token_invalid": "the JWT is not valid",
     "session_revoked": "the session was revoked",
-    "session_changed": "the session has changed since the JWT was issued; exchange the session token for a new JWT",
+    "session_changed": CHANGED_MESSAGE,
 }
 
 

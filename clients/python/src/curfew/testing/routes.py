@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from typing import Any, NamedTuple
 from urllib.parse import parse_qsl, unquote
 
-from .._calls import Call, check_id_token, check_selector, error_from_response
+from .._calls import LOGIN_CRITERIA, Call, check_id_token, check_selector, error_from_response
 from .._http import Response
 from .._verifier.feed import Feed
 from .._verifier.messages import SESSION_ID
@@ -71,7 +71,7 @@ class Routes:
             raise Unavailable("no node responded: the fake cluster is unavailable", code="no_answer")
         path, _, query = call.path.partition("?")
         raw_fields = {**dict(parse_qsl(query, keep_blank_values=True)), **json.loads(body or b"{}")}
-        fields = {name: value for name, value in raw_fields.items() if value is not None}
+        fields = {name: value for name, value in raw_fields.items() if value is not None or name in LOGIN_CRITERIA}
         for pattern, route in _ROUTES.items():
             if match := re.fullmatch(pattern, f"{call.method} {path}"):
                 with self.store.lock:
@@ -89,6 +89,7 @@ class Routes:
         """Validates the fields and stores the session."""
         _validate_fields(members, [*StartRequest.__annotations__, "user_id", "replaces_token"])
         check_id_token(members)
+        check_selector(members, LOGIN_CRITERIA)
         if "id_token" in members and "user_id" not in members:
             raise _problem(400, "invalid_field", "id_token is for a login; send it with user_id")
         ttl_seconds = members.get("ttl_seconds", SESSION_TTL_SECONDS)
@@ -119,8 +120,8 @@ class Routes:
         ):
             raise _problem(400, "invalid_field", "sessions_per_user_max must be at least 1, with user_id and no actor")
         limit_tag = members.get("sessions_per_user_tag")
-        if limit_tag is not None and (limit is None or limit_tag not in members.get("tags", ())):
-            raise _problem(400, "invalid_field", "sessions_per_user_tag must be in tags, with sessions_per_user_max")
+        if limit_tag is not None and limit_tag not in members.get("tags", ()):
+            raise _problem(400, "invalid_field", "sessions_per_user_tag must be in tags")
         data = base64.b64decode(members.get("data", "") + "==")  # Nodes don't require padding.
         if len(data) > DATA_MAX_BYTES:
             raise _problem(400, "session_data_too_large", "data exceeds session_data_max_bytes")

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from .._circuit_breaker import CircuitBreaker
+from .._verifier.core import CHANGED_MESSAGE
 from .._verifier.jwt import InvalidJwtError, change_index, parse, read_claims
 from .._verifier.keys import Keys
 from .._verifier.messages import SESSION_ID
@@ -431,7 +432,8 @@ def _session_changing_error() -> Unavailable:
 
 
 def _credential_error(code: str = "token_invalid") -> LoginRequired:
-    return LoginRequired("the credential is not valid; log in again", code=code, status=401)
+    message = CHANGED_MESSAGE if code == "session_changed" else "the credential is not valid; log in again"
+    return LoginRequired(message, code=code, status=401)
 
 
 def _decode_unverified(jwt: str) -> VerifiedSession:

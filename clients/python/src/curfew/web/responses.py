@@ -16,9 +16,9 @@ CONFLICT_TITLES = {
     "session_limit_reached": "End another session first",
     "logged_out_at_provider": "Log in again",
     "browser_logged_out": "Log in again",
-    "request_superseded": "Log in again",
+    "request_superseded": "Try again",
 }
-SUPERSEDED_DETAIL = "Your account was signed out while this request was in progress. Sign in again."
+SUPERSEDED_DETAIL = "Your access changed while this request was in progress. Try again."
 USER_DATA_CODES = frozenset(
     {
         "attributes_too_large",
