@@ -167,7 +167,8 @@ def test_login_is_refused_after_a_revocation_or_a_change_that_does_not_fit(web: 
         run(session.login("refused"))
     response = response_for_error(rejection.value, session.state.request)
     assert response
-    assert (response.status, b"Your account was signed out" in response.body) == (409, True)
+    assert response.status == 409
+    assert b'"Your access changed while this request was in progress. Try again."' in response.body
 
 
 def test_change_that_does_not_fit_one_session_changes_none(web: Web) -> None:
@@ -205,14 +206,7 @@ def test_guard_asks_for_a_new_jwt_after_a_change(web: Web) -> None:
     started = run(web.nodes.client.start("changed"))
     run(web.nodes.client.change(started["session"]["session_id"], claims={"role": "guest"}, confirm="everywhere"))
     with pytest.raises(LoginRequired, match=r"^the session has changed; get a new JWT with the session token$"):
-        open_with(web, started["session_jwt"]).require()
-
-
-def test_superseded_response_does_not_claim_a_logout(web: Web) -> None:
-    error = RequestRefused("a revocation overlaps", code="request_superseded", status=409)
-    response = response_for_error(error, open_session(web).state.request)
-    assert response is not None
-    assert b'"Your access changed while this request was in progress. Try again."' in response.body
+        run(open_with(web, started["session_jwt"]).require())
 
 
 @pytest.mark.parametrize("method", ["totp", "hotp"])
