@@ -232,7 +232,7 @@ def test_selector_narrows_lists_and_changes(client: Client) -> None:
     assert client.change_claims("member", {"role": "guest"}, tag="org:acme", confirm="everywhere") == 1
     assert [session["claims"]["role"] for session in client.list(tag="org:acme")] == ["guest", "admin"]
     with pytest.raises(TypeError, match="user_id is None"):
-        client.revoke(user_id=None, tag="org:acme")
+        client.revoke(user_id=None, tag="org:acme")  # type: ignore[arg-type]
     assert client.revoke(tag="org:acme")["revoked"] == 2
 
 

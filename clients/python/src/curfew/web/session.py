@@ -568,7 +568,7 @@ class AsyncSession(SessionAttributes):
     async def expire(self) -> None:
         """Internal. Ends a login that has outlived the framework's lifetime, but keeps the browser ID."""
         state = self.state
-        session_id = state.stored["session_id"] if state.stored else self.session_id
+        session_id = state.stored["session_id"] if state.stored else state.logged_in().session.session_id
         await self._nodes.client.revoke(session_id=session_id, reason="session lifetime exceeded")
         if state.provisional_token is not None:
             self.web.identifier.memory.forget(key_of(state.provisional_token))
@@ -581,7 +581,8 @@ class AsyncSession(SessionAttributes):
         session_id = self.session_id or (self.state.stored["session_id"] if self.state.stored else None)
         self.forget()
         with contextlib.suppress(CurfewError):
-            await self._nodes.client.revoke(session_id=session_id, reason="session data not saved")
+            if session_id is not None:
+                await self._nodes.client.revoke(session_id=session_id, reason="session data not saved")
 
     async def set_cookie_lifetime(self, seconds: int | None) -> None:
         """Internal. Changes how long the login's cookie lasts. ``None`` makes it end with the browser."""
