@@ -12,6 +12,7 @@ from wire import Exchange, until
 
 ACCEPT_SECONDS = 600
 SUBSCRIBE = "GET /v1/revocations/stream?ack=1&stale=fail_closed"
+SUBSCRIBER_HEADERS = {"host": "127.0.0.1", "curfew-scopes": "session, user, all, key, change, application"}
 
 
 def confirm(shop: Shop, session: Session) -> Any:
@@ -23,7 +24,7 @@ def confirm(shop: Shop, session: Session) -> Any:
 def confirm_after_a_lease(shop: Shop, session: Session) -> Any:
     """A subscriber that never acknowledges delays the confirmation until a verifier without the feed is stale."""
     cluster = shop.application.cluster
-    with Exchange(cluster.api_ports[0], SUBSCRIBE, {"host": "127.0.0.1", **bearer(cluster.key)}) as subscriber:
+    with Exchange(cluster.api_ports[0], SUBSCRIBE, {**SUBSCRIBER_HEADERS, **bearer(cluster.key)}) as subscriber:
         subscriber.head().expect(200)
         return confirm(shop, session)
 
