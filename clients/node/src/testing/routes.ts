@@ -121,7 +121,7 @@ function route(
         );
       const { user_id, session_id } = current.session;
       const replace_token = "replace_token" in body && body.replace_token === true;
-      return revoke(store, { user_id, except_session_id: session_id, reason, replace_token }, scope);
+      return revoke(store, { user_id: user_id ?? "", except_session_id: session_id, reason, replace_token }, scope);
     }
     default:
       throw unsupportedError(`route ${method} ${path}; test this call with a real node`);

@@ -218,7 +218,7 @@ test("a long operation is awaited for as long as it makes progress", async () =>
 
 test("a selector with a missing value is rejected, because it would select more sessions", async () => {
   const client = new Client({ nodes: UNREACHABLE_URL, apiKey });
-  const selector = { user_id: null, tag: "org:acme" };
+  const selector = { user_id: null as never, tag: "org:acme" };
   await assert.rejects(client.revoke(selector), TypeError);
   await assert.rejects(client.changeClaims(selector, { role: "admin" }), TypeError);
   await assert.rejects(client.changeSessions({ ...selector, max_age_seconds: 1 }), TypeError);
