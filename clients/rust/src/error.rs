@@ -16,7 +16,7 @@ const MISCONFIGURATIONS: [&str; 4] = [
 const LOGIN_PAGE_DELAY_SECONDS: u32 = 10;
 const DATA_TOO_LARGE: &str = "session_data_too_large";
 const SUPERSEDED_MESSAGE: &str =
-    "Your account was signed out while this request was in progress. Sign in again.";
+    "Your access changed while this request was in progress. Try again.";
 /// Errors that depend on one user's data, and so don't mean that the application is misconfigured.
 const USER_DATA_ERRORS: [&str; 6] = [
     "attributes_too_large",

@@ -2071,7 +2071,7 @@ fn outcomes_match_golden_bytes() {
     assert_golden("outcomes.txt", &lines);
     assert_covers_all_variants::<Outcome>("outcome", outcomes.iter().map(Outcome::tag));
     let tags = rejections.iter().map(Rejection::tag);
-    assert_covers_all_variants::<Rejection>("rejection", tags.chain([53]));
+    assert_covers_all_variants::<Rejection>("rejection", tags.chain([53, 54]));
 }
 
 #[test]

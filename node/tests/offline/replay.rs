@@ -436,7 +436,7 @@ fn modeled_logs_cover_expected_rows_and_commands() {
     );
     assert_eq!(
         tags.into_iter().collect::<Vec<_>>(),
-        (1..=15).chain([38, 42]).collect::<Vec<_>>()
+        (1..=15).chain([38, 42, 44]).collect::<Vec<_>>()
     );
 }
 

@@ -119,9 +119,9 @@ impl Cluster {
         check_body(body, LOGIN_FIELDS, self.ttl_max_seconds)?;
         let limit_tag = &body["sessions_per_user_tag"];
         let has_tag = (body["tags"].as_array()).is_some_and(|tags| tags.contains(limit_tag));
-        if !limit_tag.is_null() && (!has_tag || body["sessions_per_user_max"].is_null()) {
+        if !limit_tag.is_null() && !has_tag {
             return Err(Error::invalid_field(
-                "sessions_per_user_tag requires sessions_per_user_max, and must be one of the tags",
+                "sessions_per_user_tag must be one of the tags",
             ));
         }
         let mut changes = Vec::new();

@@ -283,7 +283,10 @@ async fn login_cannot_overtake_a_revocation_of_any_kind() {
         json!({"issued_before": "2999-01-01T00:00:00Z"}),
     ] {
         let (status, body) = overlap("/v1/sessions/revoke", selector, login).await;
-        assert!(status == 409 && body.contains("Sign in again."), "{body}");
+        assert!(
+            status == 409 && body.contains("Your access changed"),
+            "{body}"
+        );
     }
 }
 

@@ -98,13 +98,10 @@ async fn login_limit_can_be_confined_to_a_tag() {
     let sessions = client.list("ada").await.unwrap();
     let tags = Vec::from_iter(sessions.iter().map(|session| &session.tags[0]));
     assert_eq!(tags, ["globex", "acme"]);
-    for invalid in [
-        login("acme"),
-        login("acme").tags(["globex"]).sessions_per_user_max(1),
-    ] {
-        assert_eq!(
-            client.start(invalid).await.unwrap_err().code(),
-            "invalid_field"
-        );
-    }
+    client.start(login("acme")).await.unwrap();
+    let invalid = login("acme").tags(["globex"]).sessions_per_user_max(1);
+    assert_eq!(
+        client.start(invalid).await.unwrap_err().code(),
+        "invalid_field"
+    );
 }

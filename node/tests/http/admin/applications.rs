@@ -145,7 +145,10 @@ fn operator_can_revoke_a_user_in_one_application() {
     forum.create_session("u-one");
     node().post("/v1/sessions", &json!({"user_id": "u-one"}));
     let revoke = |application: Option<&str>| {
-        let body = json!({"user_id": "u-one", "application": application});
+        let mut body = json!({"user_id": "u-one"});
+        if let Some(name) = application {
+            body["application"] = json!(name);
+        }
         let revocation = node().post("/v1/sessions/revoke", &body).expect(200, "");
         revocation.body["applications"].clone()
     };

@@ -117,13 +117,22 @@ fn changes_revocations_and_rejections_are_audited() {
         "DELETE",
         &path_with_token,
         &[("X-Request-Id", "req-pasted")],
+        None,
+    )
+    .expect(400, "invalid_field");
+    node.request_with_headers(
+        "DELETE",
+        "/v1/sessions/ses_AAAAAAAAAAAAAAAAAAAAAA",
+        &[("X-Request-Id", "req-reason")],
         Some(&json!({"reason": session.token})),
     )
     .expect(200, "");
     assert_fields(
-        &wait_for_entry(node, "req-pasted"),
+        &wait_for_entry(node, "req-reason"),
         &json!({"path": "/v1/sessions/{session_id}", "reason": "(a credential)"}),
     );
+    let log = node.get("/admin/v1/audit?limit=1000").expect(200, "").text;
+    assert!(!log.contains(&session.token), "{log}");
 
     send(
         node.admin,

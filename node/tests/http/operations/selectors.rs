@@ -99,7 +99,7 @@ fn added_claim_applies_now_and_equal_claims_change_nothing() {
 #[test]
 fn switch_replaces_the_claims_and_shows_in_the_jwt() {
     let node = node();
-    let session = log_in(node, "switch-ann", &["switch:a"]);
+    let session = log_in(node, "replace-ann", &["replace:a"]);
     let update = |body: Value| node.request("PATCH", &path(&session), Some(&body));
     let jwt_claims = || -> Value {
         let body = expect_token(node, &session, 200, "");
@@ -121,7 +121,7 @@ fn switch_replaces_the_claims_and_shows_in_the_jwt() {
         update(incomplete).expect(400, "invalid_field");
     }
     let claims = json!({"may": {"read": true}});
-    let switched = update(json!({"replace_claims": true, "tags": ["switch:b"], "claims": claims}));
+    let switched = update(json!({"replace_claims": true, "tags": ["replace:b"], "claims": claims}));
     assert_eq!(switched.expect(200, "").body["session"]["claims"], claims);
     let last = jwt_claims();
     assert!(last["curfew_tags"].is_string() && last["curfew_tags"] != first["curfew_tags"]);
@@ -129,13 +129,18 @@ fn switch_replaces_the_claims_and_shows_in_the_jwt() {
 }
 
 #[test]
-fn limit_for_a_tag_requires_that_tag_and_a_limit() {
+fn limit_for_a_tag_requires_that_tag() {
     let log_in = |mut body: Value| {
         body["user_id"] = json!("limit-ann");
         body["sessions_per_user_tag"] = json!("limit:a");
         node().post("/v1/sessions", &body)
     };
-    log_in(json!({"tags": ["limit:a"]})).expect(400, "invalid_field");
+    log_in(json!({"tags": ["limit:a"]})).expect(201, "");
+    let null =
+        json!({"user_id": "limit-ann", "sessions_per_user_max": 1, "sessions_per_user_tag": null});
+    node()
+        .post("/v1/sessions", &null)
+        .expect(400, "invalid_field");
     log_in(json!({"tags": ["limit:b"], "sessions_per_user_max": 1})).expect(400, "invalid_field");
     for _ in 0..2 {
         log_in(json!({"tags": ["limit:a"], "sessions_per_user_max": 1})).expect(201, "");

@@ -66,11 +66,18 @@ fn user_can_revoke_one_device_or_all_others() {
     let [current, second, ..] = &sessions[..] else {
         unreachable!("there are four")
     };
-    for unknown in [other_user.id.as_str(), "ses_AAAAAAAAAAAAAAAAAAAAAA", "x"] {
+    for unknown in [other_user.id.as_str(), "ses_AAAAAAAAAAAAAAAAAAAAAA"] {
         assert_eq!(
             revoke_devices(node, current, &json!({"session_id": unknown})),
             0
         );
+    }
+    for malformed in [
+        json!({"session_id": "x"}),
+        json!({"session_id": null, "others": true}),
+    ] {
+        node.request_as(&current.token, "POST", "/v1/devices/end", Some(&malformed))
+            .expect(400, "invalid_field");
     }
     assert_eq!(list_devices(node, &other_user).len(), 1);
 

@@ -506,7 +506,11 @@ fn revocation_fails_if_session_id_identifies_a_session_in_another_way() {
             node.request("DELETE", &format!("/v1/sessions/{id}"), None),
         ] {
             let response = response.expect(400, "invalid_field");
-            assert!(response.json_string("/detail").ends_with(right_field));
+            assert!(
+                response
+                    .json_string("/detail")
+                    .contains(&format!("as {right_field}"))
+            );
             assert!(!response.text.contains(id), "{response:?}");
         }
     }

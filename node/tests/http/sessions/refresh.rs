@@ -114,7 +114,10 @@ fn refresh_works_after_a_step_up() {
 fn outdated_jwt_must_be_replaced_by_a_refresh() {
     let login = log_in();
     let jwt = json!({"session_jwt": login.json_string("/session_jwt")});
-    update(&login, &json!({"claims": {"role": "admin"}}));
+    update(
+        &login,
+        &json!({"claims": {"role": "admin"}, "apply": "next_jwt"}),
+    );
     assert_eq!(
         node().authenticate(&jwt).body["session_jwt"],
         jwt["session_jwt"]

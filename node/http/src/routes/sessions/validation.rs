@@ -17,6 +17,7 @@ use curfew_service::sessions::browser::BrowserId;
 use curfew_service::sessions::fields::{
     policy_cap_error, validate_attributes, validate_claims, validate_tags,
 };
+use curfew_service::sessions::selector::not_null;
 use curfew_service::sessions::start::NewSession;
 use curfew_state::FACTORS_MAX;
 use schemars::JsonSchema;
@@ -89,10 +90,10 @@ pub(crate) fn validate_create_request(
         ));
     }
     if let Some(tag) = &request.sessions_per_user_tag
-        && (request.sessions_per_user_max.is_none() || !tags.contains(tag))
+        && !tags.contains(tag)
     {
         return Err(Problem::invalid_field(
-            "sessions_per_user_tag must be one of the login's tags; send it with sessions_per_user_max",
+            "sessions_per_user_tag must be one of the login's tags",
         ));
     }
     let session = NewSession {
@@ -271,7 +272,12 @@ pub struct StartRequest<Object = Map<String, Value>> {
     pub sessions_per_user_max: Option<u64>,
     /// One of `tags`. `sessions_per_user_max` then counts and evicts only this application's sessions
     /// that have this tag, such as those in one organization.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(
+        default,
+        deserialize_with = "not_null",
+        skip_serializing_if = "Option::is_none"
+    )]
+    #[schemars(with = "String")]
     pub sessions_per_user_tag: Option<String>,
     /// Data that your application stores with the session, up to 4,096 bytes. Attributes are not
     /// included in JWTs.

@@ -285,7 +285,8 @@ fn change_fails_or_waits_while_the_cluster_is_full() {
     let mut env = TestEnv::with_large_organization();
     env.operate(claims_change("org", r#"{"a":1}"#));
     let unfinished = env.index;
-    env.run(Command::SetMemory(1));
+    // The state of a small node may use a sixteenth of its memory.
+    env.run(Command::SetMemory(16 * env.state.memory_bytes()));
     expect_rejection(env.operate(claims_change("org", r#"{"b":1}"#)));
     assert_eq!(
         env.run(Command::ContinueOperation(unfinished)),

@@ -36,6 +36,8 @@ use crate::raft::peers::state_comparison;
 use curfew_model::domain::NodeId;
 use curfew_store::Vote;
 
+/// How long a read waits for its barrier.
+pub(super) const BARRIER_TIMEOUT_MS: u64 = 2_000;
 /// The timeout for one round on a LAN.
 const ROUND_TIMEOUT_MS: u64 = 700;
 /// This must be shorter than the round timeout, because a dead connection is dropped only when a
@@ -216,7 +218,7 @@ impl ReadIndexRounds {
         let limit_ms = if self.local.is_leader() {
             ROUND_TIMEOUT_MS
         } else {
-            super::BARRIER_TIMEOUT_MS
+            BARRIER_TIMEOUT_MS
         };
         let time_limit = Duration::from_millis(limit_ms + 2 * self.local.extra_timeout_ms());
         // Each enclosing future would otherwise copy this large one.
