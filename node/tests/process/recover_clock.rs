@@ -15,7 +15,7 @@ fn interrupt_cancels_recovery_request() {
 fn assert_signal_cancels_request(signal: Signal) {
     let data_dir = tempfile::tempdir().expect("a directory");
     let lock = File::create(data_dir.path().join("LOCK")).expect("a file");
-    lock.lock();
+    lock.lock().expect("lock is free");
     let command = Process::spawn(
         curfew()
             .args(["recover", "clock", "--yes", "--data-dir"])

@@ -23,8 +23,6 @@ use std::sync::Arc;
 const ISSUER: &str = "http://127.0.0.1:7400";
 const MAX_STALENESS_US: u64 = MAX_STALENESS_MS * 1_000;
 
-const LOCK_POISONED: &str = "lock poisoned";
-
 /// A verifier and the events it has emitted.
 struct ObservedVerifier {
     verifier: Verifier,
@@ -53,11 +51,7 @@ fn verifier_handles_revocations_failover_and_key_rotation() {
     let ObservedVerifier { verifier, events } = service;
     drop(verifier);
     wait_for("the verifier to stop", || {
-        events
-            .lock()
-            .expect(LOCK_POISONED)
-            .contains(&Fact::Stopped)
-            .then_some(())
+        events.lock().contains(&Fact::Stopped).then_some(())
     });
     wait_for("all subscribers to disconnect", || {
         (1..=3)
@@ -76,14 +70,14 @@ impl ObservedVerifier {
             .api_key(cluster.root_key())
             .issuer(ISSUER);
         let verifier = builder
-            .observer(move |event| sink.lock().expect(LOCK_POISONED).push(event.clone()))
+            .observer(move |event| sink.lock().push(event.clone()))
             .start()
             .expect("a verifier");
         Self { verifier, events }
     }
 
     fn events(&self) -> Vec<Fact> {
-        self.events.lock().expect(LOCK_POISONED).clone()
+        self.events.lock().clone()
     }
 
     #[track_caller]
