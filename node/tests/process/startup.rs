@@ -72,6 +72,10 @@ fn connections_opened_during_startup_are_served_and_stay_open() {
     let stale = api.get("/v1/revocations").expect(503, "node_stale");
     assert!(stale.header("retry-after").is_some(), "{stale:?}");
     assert!(api.get("/nowhere").status == 404);
+    // The node reads the header again once it runs, so replace the pipe with a regular file.
+    let path = store.data_dir().join("FORMAT");
+    std::fs::remove_file(&path).expect("the pipe exists");
+    std::fs::write(&path, &store.header).expect("a writable directory");
     header.write_all(&store.header).expect("the node reads it");
     drop(header);
     for connection in [&mut api, &mut admin] {

@@ -15,7 +15,7 @@ fn spans_follow_writes_to_commit_and_feed() {
     let lines = capture_write_logs("info,curfew_writes=debug");
     for (listener, command, reaches_feed) in [
         ("request", "Start", false),
-        ("request", "Patch", false),
+        ("request", "Patch", true),
         ("request", "Revoke", true),
         ("redis", "StoreSession", false),
         ("redis", "EndStoredSession", true),

@@ -367,7 +367,7 @@ impl Scenario {
 }
 
 #[test]
-fn files_apply_during_an_upgrade_but_disable_nothing_until_it_ends() {
+fn files_apply_during_an_upgrade_and_keep_their_objects_after_it() {
     let cluster = TestCluster::prepare(ClusterPlan::new("declarations-upgrade", 3));
     cluster.use_previous_protocol(3);
     cluster.start_all();
@@ -402,7 +402,6 @@ fn files_apply_during_an_upgrade_but_disable_nothing_until_it_ends() {
         }
     };
     assert_drift();
-    send(APPLY, &json!({"owner": "git"})).expect(409, "conflict");
     let policy = root.admin_request(1, "GET", "/admin/v1/policy", None);
     assert_eq!(
         policy.expect("a response").body["policy"]["leeway_seconds"],

@@ -66,18 +66,25 @@ fn next_leader_finishes_an_operation_whose_caller_is_gone() {
 }
 
 #[test]
-fn users_can_be_revoked_during_an_upgrade_and_tags_after_it() {
+fn every_revocation_works_during_an_upgrade_and_limits_for_a_tag_after_it() {
     let cluster = TestCluster::prepare(ClusterPlan::new("operations_upgrade", 3));
     cluster.use_previous_protocol(3);
     cluster.start_all();
     cluster.wait_all_fresh();
     let post = |path, body: Value| send(&cluster, 1, path, Some(&body));
     let tagged = json!({"user_id": "ann", "tags": ["org"]});
-    assert_eq!(post("/v1/sessions", tagged.clone()).status, 409);
-    assert_eq!(post(REVOKE, json!({"tag": "org"})).status, 409);
-    for narrowing in [json!(null), json!("root")] {
-        assert_eq!(post("/v1/sessions", json!({"user_id": "ann"})).status, 201);
-        let response = post(REVOKE, json!({"user_id": "ann", "application": narrowing}));
+    let mut limited = tagged.clone();
+    limited["sessions_per_user_max"] = json!(1);
+    limited["sessions_per_user_tag"] = json!("org");
+    assert_eq!(post("/v1/sessions", limited.clone()).status, 409);
+    for selector in [
+        json!({"user_id": "ann"}),
+        json!({"user_id": "ann", "application": "root"}),
+        json!({"tag": "org"}),
+        json!({"application": "root"}),
+    ] {
+        assert_eq!(post("/v1/sessions", tagged.clone()).status, 201);
+        let response = post(REVOKE, selector);
         assert_eq!(response.body["revoked"], 1, "{response:?}");
     }
 
@@ -85,8 +92,8 @@ fn users_can_be_revoked_during_an_upgrade_and_tags_after_it() {
     cluster.clear_protocol_limit(3);
     cluster.start(3);
     cluster.wait_for_raised_level();
-    conditions::wait_for("the node accepts tags", || {
-        (post("/v1/sessions", tagged.clone()).status == 201).then_some(())
+    conditions::wait_for("the node accepts a limit for a tag", || {
+        (post("/v1/sessions", limited.clone()).status == 201).then_some(())
     });
     assert_eq!(post(REVOKE, json!({"tag": "org"})).body["revoked"], 1);
     conditions::assert_equal_digests(&cluster);

@@ -96,13 +96,14 @@ fn leader_slows_down_for_a_follower_that_is_low_on_memory() {
     connect(leader).request_with_retry(&["SET", "sess:leaving", &login(0)]);
 
     let mut size = 20_000;
-    wait_for("the leader to refuse a save", || {
+    cluster_tests::conditions::wait_until("the leader refuses a save", || {
         size += 1;
         let replies = test_support::run_concurrently(8, |number| {
             connect(leader).call(&["SET", &format!("sess:{number}"), &login(size)])
         });
         let is_refusal = |reply: &String| reply.contains("writes_waiting_max");
-        replies.iter().any(is_refusal).then_some(())
+        let is_refused = replies.iter().any(is_refusal);
+        is_refused.then_some(()).ok_or(format!("{replies:?}"))
     });
     let mut redis = connect(follower);
     redis.request_with_retry(&["DEL", "sess:leaving"]);
