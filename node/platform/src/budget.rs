@@ -3,8 +3,7 @@
 //! The budget is what the process has left below its limit. Everything else that it holds, such as
 //! the state and the old rows that a snapshot or a compaction keeps alive, therefore comes out of
 //! the budget without being counted. When nothing is left, the node also applies entries more
-//! slowly, because only those make the rest grow. The leader then slows down for it, because a
-//! follower that falls behind can't serve logouts.
+//! slowly, because only those make the rest grow.
 
 use crate::clock::{Clock, wait};
 use crate::memory;
@@ -35,7 +34,6 @@ const TIGHT_PERCENT: usize = 80;
 const FULL_PERCENT: usize = 92;
 const PACE_HORIZON_SECONDS: usize = 16;
 const PACE_MIN_BYTES_PER_SECOND: usize = 256 << 10;
-/// Also the age of entries at which a node stops pausing, well before it would become stale.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 static LIMIT: AtomicUsize = AtomicUsize::new(0);
@@ -43,7 +41,6 @@ static HELD: AtomicUsize = AtomicUsize::new(0);
 static CAPACITY: AtomicUsize = AtomicUsize::new(CAPACITY_MAX_BYTES);
 static WAS_SHORT: AtomicBool = AtomicBool::new(false);
 static PACE: AtomicUsize = AtomicUsize::new(usize::MAX);
-static FOLLOWERS_PACE: AtomicUsize = AtomicUsize::new(usize::MAX);
 /// Requests wait in order, and bulk work doesn't hold up the others.
 static QUEUES: [Mutex<()>; 2] = [const { Mutex::const_new(()) }; 2];
 
@@ -163,33 +160,13 @@ pub fn is_low() -> bool {
 /// Returns how many bytes of writes may wait. A logout queues behind them, so they must take at most
 /// an eighth of a second at the current pace.
 pub fn write_queue_bytes() -> usize {
-    (capacity() / 4).min(write_pace() / 8)
+    (capacity() / 4).min(PACE.load(Relaxed) / 8)
 }
 
-/// Returns how many bytes per second this node may apply, if its memory limits that.
-pub fn pace() -> Option<usize> {
-    Some(PACE.load(Relaxed)).filter(|pace| *pace != usize::MAX)
-}
-
-/// Keeps this node below the pace of its slowest follower, so that the follower can catch up.
-pub fn set_followers_pace(pace: Option<usize>) {
-    FOLLOWERS_PACE.store(pace.map_or(usize::MAX, |pace| (pace / 2).max(1)), Relaxed);
-}
-
-fn write_pace() -> usize {
-    PACE.load(Relaxed).min(FOLLOWERS_PACE.load(Relaxed))
-}
-
-/// Returns how long to pause after applying entries. `applied` returns how many bytes of rows they
-/// wrote, and how long ago they were proposed.
-pub fn pause_after(applied: impl FnOnce() -> (usize, Duration)) -> Option<Duration> {
-    let pace = Some(write_pace()).filter(|pace| *pace != usize::MAX)?;
-    let (bytes, age) = applied();
-    // A node that is behind catches up, unless it is about to run out of memory.
-    if age > PAUSE_MAX && PACE.load(Relaxed) > PACE_MIN_BYTES_PER_SECOND {
-        return None;
-    }
-    let micros = (bytes as u64).saturating_mul(1_000_000) / pace as u64;
+/// Returns how long to pause after applying entries that wrote `bytes` of rows.
+pub fn pause_after(bytes: impl FnOnce() -> usize) -> Option<Duration> {
+    let pace = Some(PACE.load(Relaxed)).filter(|pace| *pace != usize::MAX)?;
+    let micros = (bytes() as u64).saturating_mul(1_000_000) / pace as u64;
     // A timer would round a shorter pause up, and slow down small writes such as logouts.
     (micros >= 1_000).then(|| Duration::from_micros(micros).min(PAUSE_MAX))
 }
@@ -270,23 +247,6 @@ mod tests {
         assert_eq!(plan(150), (10 * MIB, usize::MAX));
         assert_eq!(plan(168), (200 * MIB / 64, MIB));
         assert_eq!(plan(900), (200 * MIB / 64, PACE_MIN_BYTES_PER_SECOND));
-    }
-
-    #[test]
-    fn pacing_never_leaves_a_follower_behind() {
-        let pause = |age_ms| pause_after(|| (MIB, Duration::from_millis(age_ms)));
-        PACE.store(8 * MIB, Relaxed);
-        assert_eq!((pause(10), pause(500)), (Some(PAUSE_MAX / 2), None));
-        // Staying alive comes first.
-        PACE.store(PACE_MIN_BYTES_PER_SECOND, Relaxed);
-        assert_eq!(pause(500), Some(PAUSE_MAX));
-
-        PACE.store(usize::MAX, Relaxed);
-        set_followers_pace(Some(16 * MIB));
-        assert_eq!((pause(10), write_queue_bytes()), (Some(PAUSE_MAX / 2), MIB));
-        assert_eq!(pace(), None, "a node reports only its own pace");
-        set_followers_pace(None);
-        assert_eq!((pause(10), write_queue_bytes()), (None, capacity() / 4));
     }
 
     #[tokio::test]

@@ -81,31 +81,3 @@ fn smallest_voter_limits_the_cluster() {
     assert_eq!(log_in(200), "OK");
     conditions::assert_equal_digests(&cluster);
 }
-
-#[test]
-fn leader_slows_down_for_a_follower_that_is_low_on_memory() {
-    let cluster = TestCluster::launch_with(ClusterPlan::new("follower_pace", 3).redis(&[]));
-    let follower = cluster.any_follower();
-    // Any process uses more than this, so the follower applies entries at the lowest pace.
-    restart_with_memory(&cluster, follower, 16);
-    let leader = cluster.wait_leader();
-    let connect = |node| RedisClient::log_in(cluster.redis(node), cluster.root_key());
-    let login = |cart: usize| {
-        json!({"cookie": {}, "passport": {"user": "ada"}, "cart": "x".repeat(cart)}).to_string()
-    };
-    connect(leader).request_with_retry(&["SET", "sess:leaving", &login(0)]);
-
-    let mut size = 20_000;
-    cluster_tests::conditions::wait_until("the leader refuses a save", || {
-        size += 1;
-        let replies = test_support::run_concurrently(8, |number| {
-            connect(leader).call(&["SET", &format!("sess:{number}"), &login(size)])
-        });
-        let is_refusal = |reply: &String| reply.contains("writes_waiting_max");
-        let is_refused = replies.iter().any(is_refusal);
-        is_refused.then_some(()).ok_or(format!("{replies:?}"))
-    });
-    let mut redis = connect(follower);
-    redis.request_with_retry(&["DEL", "sess:leaving"]);
-    assert_eq!(connect(leader).get("sess:leaving").expect("a reply"), None);
-}

@@ -6,7 +6,7 @@ use super::numbers::token_length;
 const OBJECT_BYTES: usize = 672;
 /// A vector allocates room for four items at once.
 const ARRAY_BYTES: usize = 144;
-/// Each further field or item, with the room that its collection keeps free.
+/// Each additional field or item, with the room that its collection keeps free.
 const VALUE_BYTES: usize = 192;
 /// The untyped values, and the request that is built from them.
 const COPIES: usize = 2;

@@ -1,13 +1,11 @@
 //! Keeps a connection open to each member and measures its round-trip time. This way, a vote never
-//! waits for a handshake, and a new leader knows which log entries each member can decode. The
-//! responses also tell the leader how fast it may write.
+//! waits for a handshake, and a new leader knows which log entries each member can decode.
 
 use crate::raft::peers::handshake::dial_member;
 use crate::raft::peers::local_node::LocalNode;
 use crate::raft::peers::rpc::PeerCalls;
 use crate::raft::peers::wire::ConnectionKind;
 use curfew_model::domain::NodeId;
-use curfew_platform::budget;
 use curfew_platform::clock::wait::ticker;
 use futures::StreamExt as _;
 use futures::future::join_all;
@@ -33,7 +31,6 @@ pub(crate) async fn run(local: Arc<LocalNode>, calls: Arc<PeerCalls>) {
     let mut pings = FuturesUnordered::new();
     let mut in_flight = BTreeSet::new();
     let mut missed_intervals = BTreeMap::new();
-    let mut paces = BTreeMap::new();
     let ping = async |id| {
         let pong = calls.ping(id).await;
         let placement = pong.as_ref().and_then(|pong| pong.leader_rank);
@@ -42,13 +39,12 @@ pub(crate) async fn run(local: Arc<LocalNode>, calls: Arc<PeerCalls>) {
             local.known_peers.record_report(id, report);
         }
         refresh_spare_connections(&local, id, pong.is_some()).await;
-        (id, pong.map_or(0, |pong| pong.pace as usize))
+        id
     };
     while !local.is_draining() {
         tokio::select! {
-            Some((id, pace)) = pings.next() => {
+            Some(id) = pings.next() => {
                 in_flight.remove(&id);
-                paces.insert(id, pace);
             }
             () = tick.next() => {
                 for (id, _) in local.members() {
@@ -60,9 +56,6 @@ pub(crate) async fn run(local: Arc<LocalNode>, calls: Arc<PeerCalls>) {
                 warn_about_unseen_members(&local, &mut missed_intervals);
             }
         }
-        let voters = local.other_voters();
-        paces.retain(|id, pace| *pace > 0 && voters.contains(id));
-        budget::set_followers_pace(paces.values().copied().min().filter(|_| local.is_leader()));
     }
 }
 

@@ -30,7 +30,6 @@ use std::collections::BTreeSet;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::watch;
 
 /// The maximum number of entries applied per acquisition of the state lock.
@@ -123,11 +122,7 @@ impl StateMachine {
             return Ok(());
         };
         let values = rows.iter().filter_map(|row| row.value.as_deref());
-        let pause = budget::pause_after(|| {
-            let proposed_at = self.state.view().read().last_applied_at();
-            let age = Duration::from_millis(self.time.now().ms_since(proposed_at));
-            (values.map(<[u8]>::len).sum(), age)
-        });
+        let pause = budget::pause_after(|| values.map(<[u8]>::len).sum());
         self.tables
             .write(last, membership, rows)
             .await

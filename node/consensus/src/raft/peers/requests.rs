@@ -110,7 +110,7 @@ async fn respond(
             vote: local.reliable_vote(),
             leader_rank: (!local.report().is_stopping && !local.disks.is_rolled_back())
                 .then(|| local.leader_rank()),
-            pace: curfew_platform::budget::pace().unwrap_or(0) as u64,
+            unused: 0,
             report: Some(local.report()),
         }),
         PeerRequest::ArchiveCheck

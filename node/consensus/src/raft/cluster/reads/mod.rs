@@ -21,10 +21,12 @@ use curfew_platform::clock::{BootTime, ClockReading, DRIFT_PPM};
 use futures::StreamExt as _;
 use futures::future::OptionFuture;
 use futures::stream::FuturesUnordered;
-use read_index::{BARRIER_TIMEOUT_MS, ReadIndexRounds};
+use read_index::ReadIndexRounds;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
+
+const BARRIER_TIMEOUT_MS: u64 = 2_000;
 
 /// The maximum number of concurrent rounds.
 const ROUNDS_MAX: usize = 64;

@@ -36,8 +36,6 @@ use crate::raft::peers::state_comparison;
 use curfew_model::domain::NodeId;
 use curfew_store::Vote;
 
-/// How long a read waits for its barrier.
-pub(super) const BARRIER_TIMEOUT_MS: u64 = 2_000;
 /// The timeout for one round on a LAN.
 const ROUND_TIMEOUT_MS: u64 = 700;
 /// This must be shorter than the round timeout, because a dead connection is dropped only when a
@@ -214,13 +212,8 @@ impl ReadIndexRounds {
     }
 
     async fn run_and_check_history(&self) -> Option<LogIndex> {
-        // A follower that is slightly behind would otherwise never finish a round.
-        let limit_ms = if self.local.is_leader() {
-            ROUND_TIMEOUT_MS
-        } else {
-            BARRIER_TIMEOUT_MS
-        };
-        let time_limit = Duration::from_millis(limit_ms + 2 * self.local.extra_timeout_ms());
+        let time_limit =
+            Duration::from_millis(ROUND_TIMEOUT_MS + 2 * self.local.extra_timeout_ms());
         // Each enclosing future would otherwise copy this large one.
         let round = Box::pin(self.run_without_timeout());
         let round = async { timeout(time_limit, round).await.ok()? };

@@ -318,8 +318,8 @@ pub(crate) struct Pong {
     pub(crate) vote: Option<Vote>,
     /// `None` if the node is shutting down or ineligible to lead.
     pub(crate) leader_rank: Option<LeaderRank>,
-    /// How many bytes per second the node's memory allows it to apply, or 0 without a limit.
-    pub(crate) pace: u64,
+    /// Part of protocol 26, but ignored.
+    pub(crate) unused: u64,
     #[serde(with = "codec::Since::<26>")]
     pub(crate) report: Option<MemberReport>,
 }
