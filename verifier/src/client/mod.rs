@@ -32,6 +32,7 @@ use remote_check::RemoteChecker;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
+use timers::CHECK_INTERVAL_MAX;
 pub use timers::{sleep, timeout};
 pub(crate) use tls::Trust;
 #[cfg(feature = "tls")]
@@ -43,8 +44,6 @@ use wake_filter::poll_only_when_woken;
 /// How often the follower checks freshness and keys while the verifier is stale, or while keys are
 /// being fetched.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// The maximum interval between freshness checks.
-const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// Follows the revocation feed for a [`Verifier`](crate::Verifier). The caller must run it in a
 /// tokio runtime that has time and I/O enabled.

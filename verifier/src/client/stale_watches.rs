@@ -1,7 +1,8 @@
 //! Ends the watches of a stale verifier, which could miss their revocations.
 
+use super::context::FollowerContext;
 use super::remote_check::{CONCURRENT_CHECKS_MAX, query_nodes};
-use super::{CHECK_INTERVAL_MAX, FollowerContext, timers};
+use super::timers::{self, CHECK_INTERVAL_MAX};
 use crate::{StaleMode, Verified};
 use std::collections::HashMap;
 use std::sync::Arc;

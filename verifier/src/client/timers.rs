@@ -11,6 +11,9 @@ use std::time::Duration;
 #[cfg(not(test))]
 use tokio::time;
 
+/// The maximum interval between freshness checks.
+pub(super) const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
+
 /// Waits for at least `duration`.
 pub async fn sleep(duration: Duration) {
     time::sleep(duration).await;

@@ -1,8 +1,20 @@
 //! The JSON body that the request builders share.
 
-use super::selector::check_criteria;
 use crate::Error;
 use serde_json::Value;
+
+const CRITERIA: &str = "session_id session_token session_jwt browser_id user_id tag provider \
+    application issued_before except_session_id";
+
+/// Rejects a null or empty criterion, such as the result of a lookup that found nothing.
+pub(crate) fn check_criteria(selector: &Value) -> Result<(), Error> {
+    let is_empty = |value: &Value| value.is_null() || value == "";
+    let mut criteria = CRITERIA.split(' ');
+    match criteria.find(|name| selector.get(name).is_some_and(is_empty)) {
+        Some(name) => Err(Error::invalid_field(format!("{name} must not be empty"))),
+        None => Ok(()),
+    }
+}
 
 /// A request body that reports a builder's misuse before it is sent.
 #[derive(Clone, Default)]

@@ -1,6 +1,6 @@
 //! A client for the application API.
 
-mod body;
+pub(crate) mod body;
 mod breaker;
 mod change;
 pub(crate) mod data;
@@ -8,7 +8,7 @@ pub(crate) mod request_scope;
 mod requests;
 mod responses;
 mod runtime;
-pub(crate) mod selector;
+mod selector;
 pub(crate) mod trace;
 pub(crate) mod transport;
 

@@ -1,22 +1,8 @@
 //! Selects many sessions, to list, revoke, or change them.
 
 use super::body::Body;
-use crate::Error;
 use serde_json::{Value, json};
 use std::time::Duration;
-
-const CRITERIA: &str = "session_id session_token session_jwt browser_id user_id tag provider \
-    application issued_before except_session_id";
-
-/// Rejects a null or empty criterion, such as the result of a lookup that found nothing.
-pub(crate) fn check_criteria(selector: &Value) -> Result<(), Error> {
-    let is_empty = |value: &Value| value.is_null() || value == "";
-    let mut criteria = CRITERIA.split(' ');
-    match criteria.find(|name| selector.get(name).is_some_and(is_empty)) {
-        Some(name) => Err(Error::invalid_field(format!("{name} must not be empty"))),
-        None => Ok(()),
-    }
-}
 
 /// The sessions that meet all of some conditions. Each kind of condition can be used once, and an
 /// empty one makes the call fail.

@@ -1,7 +1,7 @@
 //! Rejects the requests that a node with the default policy rejects.
 
 use crate::Error;
-use crate::client::selector::check_criteria;
+use crate::client::body::check_criteria;
 use crate::client::transport::parse_problem;
 use curfew_verifier::SessionId;
 use serde_json::{Value, json};
