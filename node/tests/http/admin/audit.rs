@@ -113,13 +113,14 @@ fn changes_revocations_and_rejections_are_audited() {
 
     // A credential in the path or the reason is redacted.
     let path_with_token = format!("/v1/sessions/token={}", session.token);
+    node.request_with_headers("DELETE", &path_with_token, &[], None)
+        .expect(400, "invalid_field");
     node.request_with_headers(
         "DELETE",
-        &path_with_token,
+        &format!("/admin/v1/api-keys/token={}", session.token),
         &[("X-Request-Id", "req-pasted")],
         None,
-    )
-    .expect(400, "invalid_field");
+    );
     node.request_with_headers(
         "DELETE",
         "/v1/sessions/ses_AAAAAAAAAAAAAAAAAAAAAA",
@@ -128,8 +129,12 @@ fn changes_revocations_and_rejections_are_audited() {
     )
     .expect(200, "");
     assert_fields(
+        &wait_for_entry(node, "req-pasted"),
+        &json!({"path": "/admin/v1/api-keys/{key_id}"}),
+    );
+    assert_fields(
         &wait_for_entry(node, "req-reason"),
-        &json!({"path": "/v1/sessions/{session_id}", "reason": "(a credential)"}),
+        &json!({"path": "/v1/sessions/ses_AAAAAAAAAAAAAAAAAAAAAA", "reason": "(a credential)"}),
     );
     let log = node.get("/admin/v1/audit?limit=1000").expect(200, "").text;
     assert!(!log.contains(&session.token), "{log}");
