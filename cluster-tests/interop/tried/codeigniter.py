@@ -61,14 +61,16 @@ class CodeIgniter(Application):
 
 def try_out(site: Site) -> None:
     shop = defaults.check_logouts(site, CodeIgniter)
-    with site.check("a logout also ends the session's earlier IDs, but not the user's other browser"):
-        browser, other, earlier = shop.log_in("ada"), shop.log_in("ada"), []
+    with site.check("the session's earlier IDs outlast a logout, as with Redis, but not a revocation"):
+        browser, earlier = shop.log_in("ada"), []
         for _ in range(2):
             earlier.append(browser.copy())
             until("the ID changes", lambda: shop.change_id(browser))
         shop.log_out(browser)
-        assert [shop.user(tab) for tab in (*earlier, other)] == [None, None, "ada"]
+        assert [shop.user(tab) for tab in (*earlier, browser)] == ["ada", "ada", None]
+        defaults.revoke(site, shop)
+        assert [shop.user(tab) for tab in earlier] == [None, None]
     with site.check("a revocation holds against a slow request that changes the ID"):
         shop.slow_page = "/index.php/welcome/rotate"
-        defaults.expect_to_hold(site, shop, defaults.endings(site, shop)["revocation"])
+        defaults.expect_revocation_to_hold(site, shop)
     defaults.check_failover(site, CodeIgniter)

@@ -31,12 +31,23 @@ def check_logouts[A: Application](site: Site, start: Start[A]) -> A:
     if not application.has_user_id:
         with site.check("revoke --user fails, and suggests revoke --application"):
             expect_failed_revocation(site, application)
-    for name, end in endings(site, application).items():
-        with site.check(f"a {name} holds against a slow request"):
-            expect_to_hold(site, application, end)
-        with site.check(f"a login right after a {name} works, or it shows an error and then works"):
-            log_in_again(site, application, end)
+    with site.check("a revocation holds against a slow request"):
+        expect_revocation_to_hold(site, application)
+    with site.check("a login right after a revocation works, or it shows an error and then works"):
+        log_in_after_revocation(site, application)
     if application.can_log_out:
+        is_protected = application.has_protected_logout
+        with site.check(f"a logout {'holds against' if is_protected else 'works during'} a slow request"):
+            is_undone, _ = overlap(site, application, application.log_out)
+            assert not (is_undone and is_protected), "the cookie still works"
+            if is_undone:
+                site.note("the slow request undid the logout, which is an accepted race")
+                revoke(site, application)
+        with site.check("a login right after a logout works"):
+            browser = log_in(site, application)
+            application.log_out(browser)
+            application.submit_login(browser, application.account)
+            assert application.user(browser) == application.account
         with site.check("a logout doesn't affect the user's other browser"):
             other = log_in(site, application)
             application.log_out(log_in(site, application))
@@ -55,7 +66,10 @@ def check_failover[A: Application](site: Site, start: Start[A], store: Store | N
     if site.is_quick:
         return
     application = start(site, store or php.behind_haproxy(site))
-    for name, end in endings(site, application).items():
+    endings: dict[str, Ending] = {"revocation": lambda _: revoke(site, application)}
+    if application.has_protected_logout and not application.parallel_tabs_undo_logout:
+        endings["logout"] = application.log_out
+    for name, end in endings.items():
         with site.check(f"{ROUNDS} {name}s hold while several tabs are loading"):
             assert not journey.count_survivors(application, application.account, end, ROUNDS)
     journey.kill_each_node(site, application, application.account)
@@ -66,11 +80,6 @@ def check_failover[A: Application](site: Site, start: Start[A], store: Store | N
             site.note(f"with Redis, the slow request {'undoes' if is_undone else 'does not undo'} the logout")
 
 
-def endings(site: Site, application: Application) -> dict[str, Ending]:
-    revocation: dict[str, Ending] = {"revocation": lambda _: revoke(site, application)}
-    return revocation | ({"logout": application.log_out} if application.can_log_out else {})
-
-
 def revoke(site: Site, application: Application) -> None:
     user = ["--user", application.user_id(application.account)]
     target = user if application.has_user_id else ["--application", "shop", "--yes"]
@@ -78,7 +87,7 @@ def revoke(site: Site, application: Application) -> None:
 
 
 def log_in(site: Site, application: Application) -> Browser:
-    """Uses a new browser. Just after a late save, Curfew may mistake the login for that request's change of ID."""
+    """Uses a new browser. Just after a revocation, Curfew may mistake the login for a request's change of ID."""
 
     def attempt() -> Browser | None:
         try:
@@ -105,10 +114,10 @@ def expect_failed_revocation(site: Site, application: Application) -> None:
     assert "session revoke --application" in output, output
 
 
-def expect_to_hold(site: Site, application: Application, end: Ending) -> None:
+def expect_revocation_to_hold(site: Site, application: Application) -> None:
     """Repeats the test if a busy machine made the request outlast the quarantine, which doctor must then report."""
     for _ in range(ROUNDS):
-        is_undone, seconds = overlap(site, application, end)
+        is_undone, seconds = overlap(site, application, lambda _: revoke(site, application))
         if not is_undone:
             return
         assert seconds > QUARANTINE_SECONDS, f"the cookie still works after a request of {seconds:.1f} s"
@@ -159,9 +168,9 @@ def overlap(site: Site, application: Application, end: Ending) -> tuple[bool, fl
     return any(application.user(tab) for tab in (original, slow_tab, browser)), seconds
 
 
-def log_in_again(site: Site, application: Application, end: Ending) -> None:
+def log_in_after_revocation(site: Site, application: Application) -> None:
     browser = log_in(site, application)
-    end(browser)
+    revoke(site, application)
     try:
         application.submit_login(browser, application.account)
     except PageError:

@@ -6,7 +6,7 @@ import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from urllib.parse import urlencode, urljoin, urlsplit
 
 from servers import Server
@@ -75,6 +75,10 @@ class Application(ABC):
     keeps_session_id = False
     can_log_out = True
     """Whether the logout ends the session in a way that Curfew can see."""
+    reread_undoes_logout = False
+    """Whether a slow request may undo a logout after another page has read the key, which looks like a real login."""
+    parallel_tabs_undo_logout = False
+    """Whether that race needs several concurrent requests."""
     locks_sessions = False
     hides_failed_saves = False
     pauses_in = "relay"
@@ -94,6 +98,21 @@ class Application(ABC):
         browser = Browser(self.server)
         self.submit_login(browser, user)
         return browser
+
+    def log_in_when_unblocked(self, user: str) -> Browser:
+        """A revocation that closely follows the deletion of a login blocks its user for two seconds."""
+
+        def attempt() -> Browser | None:
+            with suppress(PageError):
+                browser = self.log_in(user)
+                return browser if self.user(browser) == user else None
+            return None
+
+        return until("the user can log in", attempt)
+
+    @property
+    def has_protected_logout(self) -> bool:
+        return self.can_log_out and self.has_user_id and not self.reread_undoes_logout
 
     def open_slow_page(self, browser: Browser) -> None:
         self.user(browser)
@@ -143,7 +162,7 @@ def count_survivors(application: Application, user: str, end: Callable[[Browser]
     """How many cookies still work after `end`."""
     survivors = application.failed_pages = 0
     for _ in range(rounds):
-        browser = application.log_in(user)
+        browser = application.log_in_when_unblocked(user)
         with requests_under_way(application, browser, user):
             end(browser.copy())
         survivors += application.user(browser) is not None
@@ -155,7 +174,7 @@ def count_survivors(application: Application, user: str, end: Callable[[Browser]
 def see_user(site: Site, application: Application, user: str) -> None:
     with site.check("Curfew sees one session for each login of the user"):
         for count in (1, 2):
-            assert application.user(application.log_in(user)) == user
+            application.log_in_when_unblocked(user)
             assert len(site.sessions(application.user_id(user))) == count
 
 
@@ -174,7 +193,7 @@ def kill_each_node(site: Site, application: Application, user: str) -> None:
     if site.is_quick:
         return
     with site.check("a killed node logs nobody out"):
-        browser = application.log_in(user)
+        browser = application.log_in_when_unblocked(user)
         for node in site.nodes:
             node.kill()
             until("the application has changed its node", lambda: is_served(lambda: browser))

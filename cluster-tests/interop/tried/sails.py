@@ -32,7 +32,7 @@ CSRF_TOKEN = r"_csrf: [^'\"]*['\"]([^'\"]+)"
 
 
 class Sails(Application):
-    keeps_session_id = hides_failed_saves = True
+    keeps_session_id = hides_failed_saves = reread_undoes_logout = True
     # The template creates this account.
     account = "admin@example.com"
     pauses_in = "node"

@@ -32,7 +32,7 @@ app.run("127.0.0.1", int(os.environ["PORT"]))
 
 
 class Superset(Application):
-    keeps_session_id = True
+    keeps_session_id = parallel_tabs_undo_logout = True
 
     def __init__(self, site: Site, store: Store) -> None:
         # Superset pins a version of NumPy that has no build for a later Python.

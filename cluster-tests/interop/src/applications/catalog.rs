@@ -63,7 +63,7 @@ pub(super) const ALL: &[Application] = &[
 // `scripts/install-tools` installs the packages for these two, because cluster tests run them.
 pub(super) const EXPRESS: Application = Application {
     has_jwt_route: true,
-    blocks_anonymous_late_saves: true,
+    stores_anonymous_late_saves: true,
     ..Application::new(
         "Express",
         "express.mjs",
@@ -77,7 +77,7 @@ const DJANGO: Application = Application::new(
 );
 
 const NODE_REDIS: Application = Application {
-    blocks_anonymous_late_saves: true,
+    stores_anonymous_late_saves: true,
     ..Application::new(
         "Express with node-redis",
         "express-node-redis.mjs",
@@ -85,7 +85,7 @@ const NODE_REDIS: Application = Application {
     )
 };
 const FASTIFY: Application = Application {
-    blocks_anonymous_late_saves: true,
+    stores_anonymous_late_saves: true,
     ..Application::new(
         "Fastify",
         "fastify.mjs",
@@ -95,7 +95,7 @@ const FASTIFY: Application = Application {
     )
 };
 const KOA: Application = Application {
-    blocks_anonymous_late_saves: true,
+    stores_anonymous_late_saves: true,
     ..Application::new(
         "Koa",
         "koa.mjs",
@@ -128,7 +128,7 @@ const STARLETTE: Application = Application {
 };
 
 const PHP: Application = Application {
-    blocks_anonymous_late_saves: true,
+    stores_anonymous_late_saves: true,
     ..Application::new("PHP", "php.php", php("", ""))
 };
 const PHP_WITH_ID_REUSE: Application = Application {

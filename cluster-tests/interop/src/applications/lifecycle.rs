@@ -46,6 +46,17 @@ const AFTER_RENAME: SlowPage = SlowPage {
     waits_after: "RENAME",
 };
 
+/// The applications that abandon a new session ID if they can't delete the old one.
+const STOP_AFTER_FAILED_DELETION: [&str; 7] = [
+    "django-app.py",
+    "express.mjs",
+    "express-node-redis.mjs",
+    "flask-app.py",
+    "laravel.php",
+    "php.php",
+    "symfony.php",
+];
+
 #[derive(Clone, Copy, Debug)]
 enum EndCause {
     Revocation,
@@ -87,7 +98,7 @@ impl LifecycleTest<'_> {
                 self.end_during_request(&mut second_browser, cause, true)?;
                 self.log_in(&mut second_browser)?;
             }
-            if self.application.blocks_anonymous_late_saves {
+            if self.application.stores_anonymous_late_saves {
                 self.check_anonymous_late_save()?;
             }
         }
@@ -117,6 +128,11 @@ impl LifecycleTest<'_> {
         let page = browser.open("/")?;
         check_contains(&page, &format!("user={}", self.user), "after the login")?;
         self.check_session_count(1)
+    }
+
+    /// A revocation that closely follows the deletion of a login blocks its user for two seconds.
+    fn log_in_when_unblocked(&self, browser: &mut CookieBrowser) {
+        wait_until("the user can log in", || self.log_in(browser));
     }
 
     fn check_logged_out(&self, browser: &mut CookieBrowser, context: &str) -> Result<(), String> {
@@ -154,7 +170,7 @@ impl LifecycleTest<'_> {
                 }
                 return self.check_session_count(0);
             }
-            self.log_in(browser)?;
+            self.log_in_when_unblocked(browser);
         }
         Err(format!("no {cause:?} in {SAVE_DELAYS_MS:?} ms"))
     }
@@ -167,22 +183,24 @@ impl LifecycleTest<'_> {
             let delete = || browser.clone().open("/logout").map(drop);
             let (_, is_in_time) = self.run_during_request(&browser, SLOW, delay_ms, delete)?;
             if is_in_time {
-                return check_contains(&browser.open("/")?, "visits=1", "a deleted visitor");
+                return check_contains(&browser.open("/")?, "visits=3", "a restored visitor");
             }
         }
         Err(format!("no deletion in {SAVE_DELAYS_MS:?} ms"))
     }
 
-    /// Checks that neither PHP's ID regeneration nor `RENAME` escapes a concurrent revocation.
-    /// Another framework's regeneration may escape it, but the new session must be revocable.
+    /// Checks that neither ID regeneration nor `RENAME` escapes a concurrent revocation. If a
+    /// framework ignores the failed deletion, its new session must be revocable.
     fn check_id_regeneration(&self, browser: &mut CookieBrowser) -> Result<(), String> {
         let logged_in = format!("user={}", self.user);
         *browser = self.revoke_during_request(browser, NEW_ID)?;
-        if self.application.file == "php.php" || !browser.open("/")?.contains(&logged_in) {
+        if STOP_AFTER_FAILED_DELETION.contains(&self.application.file) {
             self.check_logged_out(browser, "after the framework's own new id")?;
-            self.log_in(browser)?;
         }
-        self.check_session_count(1)?;
+        // This also ends the session that Django has stored without sending its cookie.
+        self.session_command(2, &["revoke", "--user", self.user])?;
+        self.check_logged_out(browser, "after the second revocation")?;
+        self.log_in_when_unblocked(browser);
 
         let before = browser.open("/")?;
         let mut old = browser.clone();
@@ -200,7 +218,7 @@ impl LifecycleTest<'_> {
             )?;
             self.check_session_count(0)?;
             *browser = slow_browser;
-            self.log_in(browser)?;
+            self.log_in_when_unblocked(browser);
         }
         Ok(())
     }
@@ -225,7 +243,7 @@ impl LifecycleTest<'_> {
             }
             revoke()?;
             browser = slow_browser;
-            self.log_in(&mut browser)?;
+            self.log_in_when_unblocked(&mut browser);
         }
         Err(format!("no revocation in {SAVE_DELAYS_MS:?} ms"))
     }

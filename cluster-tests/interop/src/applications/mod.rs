@@ -171,8 +171,8 @@ struct Application {
     login_query: &'static str,
     allows_concurrent_requests: bool,
     has_jwt_route: bool,
-    /// Whether a deleted anonymous session stays deleted after a late save.
-    blocks_anonymous_late_saves: bool,
+    /// Whether a late save restores a deleted anonymous session, as it does with Redis.
+    stores_anonymous_late_saves: bool,
     /// Whether to register the application with `new_key_at_login`.
     new_key_at_login: bool,
 }
@@ -189,7 +189,7 @@ impl Application {
             login_query: "",
             allows_concurrent_requests: true,
             has_jwt_route: false,
-            blocks_anonymous_late_saves: false,
+            stores_anonymous_late_saves: false,
             new_key_at_login: false,
         }
     }
