@@ -90,8 +90,9 @@ class Nodes:
         settings: Mapping[str, str] | None = None,
         reserved_ports: Sequence[int] = (),
         size: int = 3,
+        has_tls: bool = True,
     ) -> None:
-        self.folder, self.cleanup = folder, cleanup
+        self.folder, self.cleanup, self._has_tls = folder, cleanup, has_tls
         self.ports: Iterator[int] = (port for port in free_ports() if port not in reserved_ports)
         self._program = Path(os.environ.get("CURFEW_BIN", ROOT / "target/debug/curfew")).resolve()
         self._root_key = f"cfk_{secrets.token_hex(24)}"
@@ -103,7 +104,8 @@ class Nodes:
     def _start_nodes(self, listeners: Sequence[str], settings: Mapping[str, str], size: int) -> None:
         members = {number: {name: next(self.ports) for name in listeners} for number in range(1, size + 1)}
         peers = (f'{{id={n},peer="127.0.0.1:{it["peer"]}",api="127.0.0.1:{it["api"]}"}}' for n, it in members.items())
-        self.urls = [f"https://127.0.0.1:{it['api']}" for it in members.values()]
+        self.members, scheme = members, "https" if self._has_tls else "http"
+        self.urls = [f"{scheme}://127.0.0.1:{it['api']}" for it in members.values()]
         shared = {
             "CURFEW_ROOT_KEY": self._root_key,
             "CURFEW_CLUSTER_SECRET": secrets.token_urlsafe(32),
@@ -115,7 +117,7 @@ class Nodes:
         for number, ports in members.items():
             own = {f"CURFEW__{name.upper()}__LISTEN": f"127.0.0.1:{port}" for name, port in ports.items()}
             own["CURFEW__NODE__ID"] = str(number)
-            command = [str(self._program), "serve", "--tls", "--data-dir", f"node-{number}"]
+            command = [str(self._program), "serve", "--data-dir", f"node-{number}", *["--tls"] * self._has_tls]
             self.nodes.append(Server(command, {**shared, **own}, ports["admin"], self.folder / f"node-{number}.log"))
             self.cleanup.callback(self.nodes[-1].kill)
         self.repair()
@@ -135,7 +137,7 @@ class Nodes:
             "CURFEW_ADMIN_URL": f"http://127.0.0.1:{self.nodes[0].port}",
             "CURFEW_API_KEY": self._root_key,
         }
-        if arguments[0] in ("session", "import"):
+        if self._has_tls and arguments[0] in ("session", "import"):
             settings["CURFEW_CA_FILE"] = self.variables["CURFEW_CA_FILE"]
         return run([self._program, *arguments], self.folder, settings)
 

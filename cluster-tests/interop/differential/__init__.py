@@ -1,0 +1,1 @@
+"""Compares Curfew with Redis as the session store of real frameworks. clients/suite/frameworks.py runs it."""
