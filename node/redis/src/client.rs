@@ -23,15 +23,30 @@ use curfew_service::call::ServiceCall;
 use curfew_service::caller::Caller;
 use curfew_service::error::problems;
 use curfew_service::service::Service;
-use curfew_service::stored::{RecentReads, StoredSessions, WatchedKeys};
+use curfew_stored::{RecentReads, Store, StoredSessions, WatchedKeys};
 use futures::future::join_all;
 use std::cell::{Cell, RefCell};
 use std::net::IpAddr;
+use std::ops::Deref;
 use std::sync::Arc;
 
 const COMMAND_NAME_MAX_BYTES: usize = 24;
 /// Commands that clients and monitors probe for but don't require.
 const OPTIONAL_COMMANDS: [&str; 4] = ["COMMANDLOG", "DELEX", "DELIFEQ", "SENTINEL"];
+
+/// The parts of a started node that commands use.
+pub(crate) struct Node {
+    pub(crate) service: Arc<Service>,
+    pub(crate) store: Arc<Store>,
+}
+
+impl Deref for Node {
+    type Target = Service;
+
+    fn deref(&self) -> &Service {
+        &self.service
+    }
+}
 
 pub(crate) struct ClientState {
     pub(crate) peer: PeerInfo,
@@ -128,7 +143,7 @@ impl ClientState {
     /// Runs independent commands concurrently.
     pub(crate) async fn execute_batch(
         &mut self,
-        node: &Arc<Service>,
+        node: &Node,
         batch: &[PendingCommand],
     ) -> Vec<CompletedCommand> {
         let started = node.clock.boot();
@@ -163,7 +178,7 @@ impl ClientState {
 
     pub(crate) async fn execute(
         &mut self,
-        node: Option<&Arc<Service>>,
+        node: Option<&Node>,
         clock: &Clock,
         args: Args<'_>,
     ) -> CompletedCommand {
@@ -189,8 +204,8 @@ impl ClientState {
                 ("other", Err(self.reject(CommandError::wrong_arity(name))))
             }
             "QUIT" => ("QUIT", self.quit()),
-            "AUTH" => ("AUTH", self.auth(node.map(Arc::as_ref), args).await),
-            "HELLO" => ("HELLO", self.hello(node.map(Arc::as_ref), args).await),
+            "AUTH" => ("AUTH", self.auth(node.map(Deref::deref), args).await),
+            "HELLO" => ("HELLO", self.hello(node.map(Deref::deref), args).await),
             "RESET" => ("RESET", self.reset()),
             "MULTI" => ("MULTI", self.multi()),
             "DISCARD" => ("DISCARD", self.discard()),
@@ -225,7 +240,7 @@ impl ClientState {
 
     async fn run_or_queue(
         &mut self,
-        node: Option<&Arc<Service>>,
+        node: Option<&Node>,
         audit: &AuditContext,
         command: Option<&'static RedisCommand>,
         name: &str,
@@ -281,17 +296,17 @@ impl ClientState {
 
     fn store<'a>(
         &'a self,
-        node: &'a Arc<Service>,
+        node: &'a Node,
         audit: &'a AuditContext,
     ) -> CommandResult<StoredSessions<'a>> {
         let call = ServiceCall {
-            service: node,
+            service: &node.service,
             caller: self.caller().ok_or(CommandError::NO_AUTH)?,
             arrival: &self.arrival,
             idempotency: None,
             audit,
         };
-        let mut store = call.stored_sessions(Some(&self.recent_reads));
+        let mut store = StoredSessions::new(call, &node.store, Some(&self.recent_reads));
         store.database = self.context.database.get();
         Ok(store)
     }
@@ -328,7 +343,7 @@ impl ClientState {
         Ok(Reply::OK)
     }
 
-    async fn exec(&mut self, node: Option<&Arc<Service>>, audit: &AuditContext) -> CommandReply {
+    async fn exec(&mut self, node: Option<&Node>, audit: &AuditContext) -> CommandReply {
         let node = node.ok_or(CommandError::STARTING)?;
         let transaction = self
             .transaction
@@ -348,7 +363,7 @@ impl ClientState {
     /// `WATCH key ..`: the next transaction runs only if these sessions have not changed.
     async fn watch(
         &mut self,
-        node: Option<&Arc<Service>>,
+        node: Option<&Node>,
         audit: &AuditContext,
         args: Args<'_>,
     ) -> CommandReply {

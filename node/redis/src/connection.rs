@@ -9,6 +9,7 @@ use super::reply::Reply;
 use super::request::{ProtocolError, RequestReader};
 use super::socket::{PeerInfo, RespService};
 use super::stats::record_traffic;
+use crate::client::Node;
 use bytes::BytesMut;
 use curfew_connection::arrival_time::earliest_arrival;
 use curfew_connection::connections::{self, RequestGuard, wait_for_client};
@@ -55,7 +56,7 @@ enum CloseReason {
 /// State shared by all of the listener's connections.
 pub(crate) struct RedisService {
     /// Unset until the node has started.
-    pub(crate) node: OnceLock<Arc<Service>>,
+    pub(crate) node: OnceLock<Node>,
     pub(crate) clock: Clock,
     pub(crate) availability: Arc<Availability>,
 }
@@ -317,7 +318,7 @@ async fn send(
 }
 
 /// Records a command in the metrics and logs.
-fn record_command(completed: &CompletedCommand, node: Option<&Arc<Service>>, client: &ClientState) {
+fn record_command(completed: &CompletedCommand, node: Option<&Node>, client: &ClientState) {
     let CompletedCommand {
         command,
         reply,

@@ -4,11 +4,13 @@ use super::availability::Availability;
 use super::connection::RedisService;
 use super::sentinel::{self, Sentinel};
 use super::socket::{RespServer, RespService as _};
+use crate::client::Node;
 use curfew_connection::server::RunningServer;
 use curfew_connection::tls::{HandshakeFailures, ListenerTls, TlsServer};
 use curfew_model::domain::NodeTiming;
 use curfew_platform::clock::{Clock, wait};
 use curfew_service::service::Service;
+use curfew_stored::Store;
 use std::io;
 use std::net::TcpListener;
 use std::sync::{Arc, OnceLock};
@@ -99,8 +101,11 @@ impl RedisListener {
 
 impl RunningRedis {
     /// Starts serving commands, including on connections that are already open.
-    pub fn open(&self, node: &Arc<Service>) {
-        let result = self.service.node.set(node.clone());
+    pub fn open(&self, node: &Arc<Service>, store: Arc<Store>) {
+        let result = self.service.node.set(Node {
+            service: node.clone(),
+            store,
+        });
         debug_assert!(result.is_ok(), "a node starts once");
         if let Some(shared) = &self.sentinel {
             actix_rt::spawn(sentinel::watch(

@@ -14,7 +14,7 @@ use curfew_connection::connections;
 use curfew_model::domain::Timestamp;
 use curfew_platform::budget::{Charge, Purpose};
 use curfew_service::error::problems;
-use curfew_service::stored::{Lifetime, StoredSessions, WatchedKeys};
+use curfew_stored::{Lifetime, StoredSessions, WatchedKeys};
 
 /// How much memory a transaction's commands may use in addition to one value.
 const QUEUE_MAX_BYTES: usize = 1024 * 1024;

@@ -156,7 +156,7 @@ impl Service {
 }
 
 /// Describes a session as the target of a call, so that the log can be filtered by its user.
-pub(crate) fn describe_session(session: &Session) -> String {
+pub fn describe_session(session: &Session) -> String {
     match &session.user_id {
         Some(user) => format!(
             "session_id {} user_id {}",

@@ -180,7 +180,7 @@ impl Caller {
     }
 
     /// Applies [`Self::can_access`] to a session. End users can access only their own sessions.
-    pub(crate) fn can_access_session(&self, access: Access, session: &Session) -> bool {
+    pub fn can_access_session(&self, access: Access, session: &Session) -> bool {
         let user_matches = !matches!(&self.principal, Principal::User(caller_session, _) if caller_session.user_id != session.user_id);
         user_matches && self.can_access(access, &session.client_id, &session.audience)
     }

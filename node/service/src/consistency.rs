@@ -128,7 +128,7 @@ impl ServiceCall<'_> {
 
     /// Catches up if this node is stale, then rechecks the caller. A stale node must not propose a
     /// write, because it may have missed the revocation of the caller's API key.
-    pub(crate) async fn catch_up_if_stale(self) -> Result<(), Problem> {
+    pub async fn catch_up_if_stale(self) -> Result<(), Problem> {
         if self.service.cluster.freshness().fresh {
             return self.revalidate_caller();
         }

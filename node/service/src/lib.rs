@@ -41,7 +41,6 @@ pub mod rejections;
 pub mod rewrap;
 pub mod service;
 pub mod sessions;
-pub mod stored;
 #[cfg(test)]
 mod test_fixtures;
 pub mod webhooks;

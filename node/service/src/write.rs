@@ -29,7 +29,7 @@ static SESSIONS_STARTED: LazyLock<metrics::Counter> =
     LazyLock::new(|| metrics::counter!(names::SESSIONS_STARTED_TOTAL));
 
 /// Proposes a command on the node's own behalf, without a caller's deadline or idempotency key.
-pub(crate) async fn propose_as_node(
+pub async fn propose_as_node(
     cluster: &Cluster,
     command: Command,
 ) -> Result<CommittedWrite, ProposeError> {
@@ -90,7 +90,7 @@ impl ServiceCall<'_> {
     }
 
     /// Like [`Self::propose`], but also treats a rejection by `apply` as an error.
-    pub(crate) async fn write(
+    pub async fn write(
         self,
         command: Command,
         secret: Option<[u8; 32]>,
@@ -147,7 +147,7 @@ impl ServiceCall<'_> {
     }
 
     /// Proposes a revocation. The calling operation must have checked access to the sessions.
-    pub(crate) async fn revoke(
+    pub async fn revoke(
         self,
         selector: Selector,
         reason: Option<&str>,
@@ -190,7 +190,7 @@ impl ServiceCall<'_> {
 
     /// Rejects a call that has been queued too long. Used before work that is not a single
     /// [`Self::propose`].
-    pub(crate) fn ensure_within_deadline(self) -> Result<(), Problem> {
+    pub fn ensure_within_deadline(self) -> Result<(), Problem> {
         let deadline = WriteDeadline::starting_at(self.arrival.since());
         if self.service.clock.boot().ms_since(deadline.started_at) > deadline.submit_timeout_ms {
             return Err(NotApplied::TooOld.into());

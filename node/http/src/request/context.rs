@@ -14,8 +14,8 @@ use curfew_service::outbound::network::IpNetwork;
 use curfew_service::outbound::{OutboundClient, OutboundRules};
 use curfew_service::rejections::RejectionCounts;
 use curfew_service::service::{Service, SigningKeySource};
+use curfew_stored::Store;
 use curfew_telemetry::Telemetry;
-use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Deref;
@@ -61,6 +61,7 @@ pub struct HttpSettings {
 pub struct ApiDeps {
     pub cluster: Cluster,
     pub actors: Actors,
+    pub store: Arc<Store>,
     /// The revocation feed.
     pub hub: Hub,
     pub keys: SigningKeySource,
@@ -97,6 +98,7 @@ pub(crate) struct ExportedFindings {
 /// State shared by all requests.
 pub(crate) struct ApiContext {
     pub(crate) service: Arc<Service>,
+    pub(crate) store: Arc<Store>,
     pub(crate) hub: Hub,
     pub(crate) log_key: LogKey,
     pub(crate) telemetry: Telemetry,
@@ -141,15 +143,14 @@ impl ApiContext {
                 has_voters_file: deps.settings.has_voters_file,
                 configuration_retries: Default::default(),
                 unknown_key_permits: Semaphore::new(UNKNOWN_KEYS_MAX),
-                logged_lifetime_caps: Mutex::default(),
                 rejections: RejectionCounts::default(),
-                key_locks: Default::default(),
-                login_closed_at: Default::default(),
+                stored_values: deps.store.clone(),
                 outbound: OutboundClient::new(deps.outbound),
                 provider_keys: Default::default(),
                 provider_limits: Default::default(),
                 draining: AtomicBool::new(false),
             }),
+            store: deps.store,
             hub: deps.hub,
             log_key: deps.log_key,
             telemetry: deps.telemetry,

@@ -19,6 +19,7 @@ use curfew_service::configuration::APPLICATION_SCOPES;
 use curfew_service::error::{Kind, Problem};
 use curfew_service::scope::ApiScope;
 use curfew_state::State;
+use curfew_stored::survey;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -143,10 +144,10 @@ pub(super) async fn check_application(
     let is_caller = name == call.caller.application();
     let hides_users = service.state().hides_its_users(name);
     if report.sessions > 0 || hides_users || is_caller && store.behavior.has_stored_session {
-        let unmatched_paths = service.unmatched_paths(name).await?;
+        let unmatched_paths = survey::unmatched_paths(service, name).await?;
         let mut suggested_fields = Vec::new();
         if !report.has_visible_users {
-            suggested_fields = service.survey(name).await?.user_fields;
+            suggested_fields = survey::report(service, name).await?.user_fields;
             suggested_fields.retain(|path| !store.fields.user.contains(path));
         }
         findings = report.findings(
@@ -162,9 +163,9 @@ pub(super) async fn check_application(
             .any(|rejection| rejection.application == name && rejection.kind == kind)
     };
     let mut logout_gaps = Vec::from_iter(
-        report.misclassified_logins_finding(service.count_non_session_logins(name).await?),
+        report.misclassified_logins_finding(survey::count_non_session_logins(service, name).await?),
     );
-    let users = service.sample_users(name).await?;
+    let users = survey::sample_users(service, name).await?;
     if users.is_encrypted {
         findings.retain(|finding| finding.name != Check::UsersSeen.name());
         logout_gaps.push(encrypted_users_finding(name, &users.examples));
@@ -179,7 +180,7 @@ pub(super) async fn check_application(
     findings.extend(verdict.filter(|verdict| verdict.level != Level::Ok || !has_logout_risk));
     findings.extend(logout_gaps);
     findings.extend(evidence.check_max_age(now));
-    for token in service.unlinked_tokens(name).await? {
+    for token in survey::unlinked_tokens(service, name).await? {
         findings.push(logouts::unlinked_token_finding(
             &service.state(),
             name,

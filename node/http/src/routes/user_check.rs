@@ -6,6 +6,7 @@ use curfew_findings::check::{Check, Finding};
 use curfew_service::caller::Access;
 use curfew_service::error::Problem;
 use curfew_service::scope::ApiScope;
+use curfew_stored::survey;
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -40,7 +41,7 @@ pub(crate) async fn check_user(call: &Call, user: &str) -> Result<Finding, Probl
     let mut applications: Vec<_> = service.state().stored_counts().keys().cloned().collect();
     applications.retain(is_visible);
     for name in applications.iter().take(APPLICATIONS_MAX) {
-        let examples = service.sample_users(name).await?.examples;
+        let examples = survey::sample_users(service, name).await?.examples;
         finding = finding.steps(describe_ids(name, &examples));
     }
     let command = fields_command("NAME", "--user FIELD");

@@ -8,7 +8,7 @@ use curfew_connection::connections;
 use curfew_model::domain::{Timestamp, parse_strict_integer};
 use curfew_platform::budget::{Charge, Purpose};
 use curfew_service::error::problems;
-use curfew_service::stored::{StoredSessions, StoredValue};
+use curfew_stored::{StoredSessions, StoredValue};
 use futures::{Stream, StreamExt as _, stream};
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;

@@ -5,7 +5,7 @@ use crate::error::{CommandError, CommandResult};
 use crate::reply::Reply;
 use curfew_model::command::{CounterIncrement, Float};
 use curfew_model::domain::RejectionKind;
-use curfew_service::stored::StoredSessions;
+use curfew_stored::StoredSessions;
 
 /// The longest key prefix to include in an error.
 const HINT_PREFIX_MAX_BYTES: usize = 24;

@@ -4,7 +4,7 @@ use super::call::{CommandCall, CommandReply, is_option};
 use super::lifetime::TimeUnit;
 use crate::error::{CommandError, CommandResult};
 use crate::reply::Reply;
-use curfew_service::stored::{Lifetime, StoredSessions};
+use curfew_stored::{Lifetime, StoredSessions};
 
 /// The `TTL` reply for a missing key.
 const NO_KEY: i64 = -2;

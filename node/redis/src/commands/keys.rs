@@ -5,7 +5,7 @@ use crate::error::{CommandError, CommandResult};
 use crate::reply::Reply;
 use bytes::Bytes;
 use curfew_model::domain::{SESSION_KEY_MAX_BYTES, matches_pattern};
-use curfew_service::stored::ListedKey;
+use curfew_stored::ListedKey;
 use futures::TryStreamExt as _;
 
 const PAGE_SIZE: usize = 1_000;

@@ -3,7 +3,7 @@
 use super::call::{is_option, parse_integer};
 use crate::error::{CommandError, CommandResult};
 use curfew_model::domain::Timestamp;
-use curfew_service::stored::Lifetime;
+use curfew_stored::Lifetime;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum TimeUnit {

@@ -7,7 +7,7 @@ use crate::reply::Reply;
 use crate::request::Args;
 use curfew_model::domain::Timestamp;
 use curfew_service::error::Problem;
-use curfew_service::stored::{Condition, Lifetime, StoredSessions, StoredValue};
+use curfew_stored::{Condition, Lifetime, StoredSessions, StoredValue};
 use futures::TryStreamExt as _;
 use std::cell::RefCell;
 

@@ -37,9 +37,10 @@ impl Listeners {
 
     /// Starts serving requests, including on connections that are already open.
     pub(super) fn open(&self, deps: ApiDeps) {
+        let store = deps.store.clone();
         let service = self.http.open(deps);
         if let Some(redis) = &self.redis {
-            redis.open(&service);
+            redis.open(&service, store);
         }
     }
 

@@ -249,6 +249,7 @@ impl Node {
         listeners.open(ApiDeps {
             cluster: cluster.clone(),
             actors: actors.clone(),
+            store: event_listener.store.clone(),
             hub,
             keys,
             clock,

@@ -15,6 +15,7 @@ use curfew_service::actors::Actors;
 use curfew_service::service::SigningKeySource;
 use curfew_state::View;
 use curfew_store::Identity;
+use curfew_stored::Store;
 use curfew_telemetry as telemetry;
 use std::sync::{Arc, Once, OnceLock};
 
@@ -23,6 +24,7 @@ pub(crate) struct EventListener {
     keys: SigningKeyWatcher,
     clock: Clock,
     actors: OnceLock<Actors>,
+    pub(crate) store: Arc<Store>,
     identity: Identity,
     previous_release_excluded: Once,
 }
@@ -34,6 +36,7 @@ impl EventListener {
             keys,
             clock,
             actors: OnceLock::new(),
+            store: Arc::default(),
             identity,
             previous_release_excluded: Once::new(),
         }
@@ -73,13 +76,13 @@ impl Listener for EventListener {
             actors.on_events(events);
         }
         for event in events {
-            match (event, self.actors.get()) {
-                (Event::DroppedAtLogout(item), _) => {
+            match event {
+                Event::DroppedAtLogout(item) => {
                     let name = telemetry::names::LOGOUT_ITEMS_DROPPED_TOTAL;
                     metrics::counter!(name, "item" => item.name()).increment(1);
                 }
-                (Event::KeyClosed(..) | Event::KeyRead(..) | Event::KeyMoved(_), Some(actors)) => {
-                    actors.on_key_event(event, self.clock.boot());
+                Event::KeyClosed(..) | Event::KeyRead(..) | Event::KeyMoved(_) => {
+                    self.store.on_key_event(event, self.clock.boot())
                 }
                 _ => {}
             }

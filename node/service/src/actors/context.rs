@@ -2,7 +2,6 @@
 
 use super::api_key_usage::ApiKeyUsage;
 use super::audit::AuditQueue;
-use super::closed_keys::ClosedKeys;
 use super::jwt_counter::SignedJwtCounter;
 use super::proposer::Proposer;
 use super::slots::Slots;
@@ -43,7 +42,6 @@ pub(super) struct ActorContext {
     pub(super) signed_jwts: SignedJwtCounter,
     pub(super) api_key_usage: ApiKeyUsage,
     pub(super) audit: AuditQueue,
-    pub(super) closed_keys: ClosedKeys,
     /// Incremented on each bulk revocation, which makes the registries check for ended sessions.
     pub(super) sweep_generation: AtomicU64,
     /// Wakes tasks that are waiting for a revocation.

@@ -3,7 +3,6 @@
 
 use super::api_key_usage::{self, ApiKeyUsage};
 use super::audit::{self, AuditKind, AuditQueue};
-use super::closed_keys::ClosedKeys;
 use super::context::{ActorContext, ActorSettings};
 use super::error::ActorError;
 use super::job::{JobMessage, SessionJob};
@@ -27,7 +26,6 @@ use curfew_model::domain::{
     Alg, ApiKey, AuditRecord, Idempotency, LogIndex, RevocationScope, Session, SessionStatus,
     Timestamp,
 };
-use curfew_platform::clock::BootTime;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::oneshot;
@@ -82,7 +80,6 @@ impl Actors {
             signed_jwts: SignedJwtCounter::new(),
             api_key_usage: ApiKeyUsage::default(),
             audit: AuditQueue::default(),
-            closed_keys: ClosedKeys::default(),
             sweep_generation: AtomicU64::new(0),
             revocation_notify: tokio::sync::Notify::new(),
         });
@@ -105,7 +102,7 @@ impl Actors {
         self.shared.settings.disabled_tasks
     }
 
-    pub(crate) fn is_task_enabled(&self, task: PeriodicTask) -> bool {
+    pub fn is_task_enabled(&self, task: PeriodicTask) -> bool {
         !self.disabled_tasks().contains(task)
     }
 
@@ -347,21 +344,6 @@ impl Actors {
                 }
             }
         }
-    }
-
-    /// Remembers what an entry has shown about a PHP request that may be changing its key.
-    pub fn on_key_event(&self, event: &Event, now: BootTime) {
-        let closed = &self.shared.closed_keys;
-        match event {
-            Event::KeyClosed(index, key) => closed.push(*index, key, now),
-            Event::KeyRead(index, rev) => closed.record_read(*index, *rev, now),
-            Event::KeyMoved(moved) => closed.record_move(*moved),
-            _ => {}
-        }
-    }
-
-    pub(crate) fn closed_keys(&self) -> &ClosedKeys {
-        &self.shared.closed_keys
     }
 
     /// Stops all session actors after a snapshot has replaced the state. They restart from the new

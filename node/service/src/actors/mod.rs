@@ -16,7 +16,6 @@
 
 mod api_key_usage;
 mod audit;
-pub(crate) mod closed_keys;
 mod context;
 mod error;
 mod handle;

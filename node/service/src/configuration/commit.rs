@@ -7,7 +7,7 @@ use super::providers::discover;
 use super::settings::{DeclaredPolicy, Settings};
 use crate::call::ServiceCall;
 use crate::error::{Kind, Problem, problems};
-use crate::stored::ConversionCounts;
+use crate::service::ConversionCounts;
 use crate::write::AppliedWrite;
 use curfew_model::command::{
     ChangeWebhook, Command, Declare, NewWebhook, Outcome, Rejection, Selector, SetFields, Step,
@@ -239,7 +239,14 @@ impl ServiceCall<'_> {
         let Some(patterns) = set.keys.non_session.clone() else {
             return Ok(ConversionCounts::default());
         };
-        let count = self.count_conversions(&set.application, patterns);
+        let (service, application) = (self.service.clone(), set.application.clone());
+        let count = async {
+            let count = move || {
+                (service.stored_values).count_conversions(&service, &application, &patterns)
+            };
+            let result = tokio::task::spawn_blocking(count).await;
+            result.map_err(|_| problems::unexpected_outcome("count"))?
+        };
         let counts = once(&mut inspections.conversions, set, count).await?;
         let quota = plan.draft.state.non_session_quota(&set.application);
         if counts.to_non_session > 0 && counts.non_session_bytes > quota {

@@ -216,7 +216,7 @@ impl Problem {
         }
     }
 
-    pub(crate) fn is_token_in_use(&self) -> bool {
+    pub fn is_token_in_use(&self) -> bool {
         self.cause == Some(RejectionCause::TokenInUse)
     }
 
@@ -289,7 +289,7 @@ impl Problem {
         }
     }
 
-    pub(crate) fn value_too_large(detail: impl Into<String>) -> Self {
+    pub fn value_too_large(detail: impl Into<String>) -> Self {
         Self {
             cause: Some(RejectionCause::ValueTooLarge),
             ..Self::invalid_field(detail)

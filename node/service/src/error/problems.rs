@@ -352,7 +352,7 @@ pub fn from_rejection(rejection: Rejection) -> Problem {
 }
 
 /// The error for a save that changed the user of a stored session while the cluster was full.
-pub(crate) fn ended_without_saving() -> Problem {
+pub fn ended_without_saving() -> Problem {
     let detail = "the previous user was logged out, but the new login exceeds session_data_max_bytes or a capacity limit; run `curfew doctor`";
     Problem {
         cause: Some(RejectionCause::Capacity),
@@ -360,7 +360,7 @@ pub(crate) fn ended_without_saving() -> Problem {
     }
 }
 
-pub(crate) fn late_save() -> Problem {
+pub fn late_save() -> Problem {
     let detail = "the session was not saved, because this user's login has just ended and the request may have begun before that; if this is a new login, repeat it in a few seconds";
     Problem {
         cause: Some(RejectionCause::LateSave),
@@ -369,7 +369,7 @@ pub(crate) fn late_save() -> Problem {
 }
 
 /// Builds the error for a command that raced with a change to the way that its key is stored.
-pub(crate) fn key_moved() -> Problem {
+pub fn key_moved() -> Problem {
     let detail =
         "the key or the application's fields have just changed; no changes were made. Retry";
     Problem {
@@ -661,7 +661,7 @@ pub fn session_ended(id: SessionId) -> Problem {
 }
 
 /// Reports an outcome that `command` should never produce, which indicates a bug.
-pub(crate) fn unexpected_outcome(command: &'static str) -> Problem {
+pub fn unexpected_outcome(command: &'static str) -> Problem {
     tracing::error!(command, "a command had an unexpected outcome");
     Problem::new(
         Kind::OutcomeUnknown,

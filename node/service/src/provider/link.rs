@@ -24,10 +24,10 @@ const DEFAULT_ID_TOKEN_FIELDS: [&str; 7] = [
     "sessionAttr:SPRING_SECURITY_CONTEXT.authentication.principal.idToken.tokenValue",
 ];
 
-pub(crate) struct ProviderLogin {
-    pub(crate) link: ProviderLink,
+pub struct ProviderLogin {
+    pub link: ProviderLink,
     /// The `sub` claim, if the application uses it as the user ID.
-    pub(crate) user_id: Option<String>,
+    pub user_id: Option<String>,
 }
 
 impl ServiceCall<'_> {
@@ -72,7 +72,7 @@ impl ServiceCall<'_> {
 }
 
 /// Extracts the provider login from the ID token in a stored value.
-pub(crate) fn login_from_stored_value(
+pub fn login_from_stored_value(
     providers: &[Arc<Provider>],
     (key, value): (&[u8], &[u8]),
     now: Timestamp,
@@ -119,7 +119,7 @@ pub struct UnlinkedToken {
 
 /// Finds an ID token in a stored value. Its claims are untrusted and end up in a command suggested
 /// to operators, so tokens with special characters in them are ignored.
-pub(crate) fn find_unlinked_token(key: &[u8], value: &[u8]) -> Option<UnlinkedToken> {
+pub fn find_unlinked_token(key: &[u8], value: &[u8]) -> Option<UnlinkedToken> {
     let parse = |text: String, path| {
         let jwt = ProviderJwt::decode(&text).ok()?;
         let claims = jwt.claims();

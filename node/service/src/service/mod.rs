@@ -10,10 +10,10 @@ use arc_swap::ArcSwapOption;
 use curfew_consensus::raft::Cluster;
 use curfew_crypto::secret::SecretRing;
 use curfew_crypto::tokens::SigningKeys;
-use curfew_model::domain::{LogIndex, NodeTiming, SecretHash, TokenHash};
+use curfew_model::domain::{LogIndex, NodeTiming, NonSessionPatterns, SecretHash, Session};
 use curfew_platform::clock::{BootTime, Clock};
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{RwLock, Semaphore};
@@ -41,13 +41,9 @@ pub struct Service {
     pub configuration_retries: tokio::sync::Mutex<()>,
     /// Limits how many calls with an unknown API key can wait for a barrier.
     pub unknown_key_permits: Semaphore,
-    /// The (application, setting) pairs for which a capped lifetime has already been logged.
-    pub logged_lifetime_caps: Mutex<BTreeSet<(String, &'static str)>>,
     pub rejections: RejectionCounts,
     pub fairness: Arc<Fairness>,
-    pub key_locks: KeyLocks,
-    /// When a client of this node last saved or deleted a login that it had read.
-    pub login_closed_at: Mutex<Option<BootTime>>,
+    pub stored_values: Arc<dyn StoredValues>,
     pub outbound: OutboundClient,
     pub provider_keys: ProviderKeys,
     pub provider_limits: ProviderLimits,
@@ -81,26 +77,6 @@ impl Service {
     }
 }
 
-/// A fixed set of locks, selected by a key's hash. They only reduce conflicts between transactions,
-/// so no guarantee depends on them.
-pub struct KeyLocks(Box<[tokio::sync::Mutex<()>]>);
-
-impl KeyLocks {
-    pub(crate) async fn lock(
-        &self,
-        TokenHash([high, low, ..]): TokenHash,
-    ) -> tokio::sync::MutexGuard<'_, ()> {
-        let slot = usize::from(u16::from_be_bytes([high, low]));
-        self.0[slot % self.0.len()].lock().await
-    }
-}
-
-impl Default for KeyLocks {
-    fn default() -> Self {
-        Self((0..4_096).map(|_| tokio::sync::Mutex::default()).collect())
-    }
-}
-
 /// Limits the resources spent on identity provider tokens.
 pub struct ProviderLimits {
     /// Limits the verified logouts waiting to be committed.
@@ -123,4 +99,36 @@ impl Default for ProviderLimits {
             in_flight_logouts: RwLock::default(),
         }
     }
+}
+
+/// Interprets stored values for the service. The `stored` crate implements it.
+pub trait StoredValues: Send + Sync {
+    /// Whether `value` identifies a different user or different tags from the session's.
+    fn has_other_login(
+        &self,
+        service: &Service,
+        session: &Session,
+        value: &[u8],
+    ) -> Result<bool, Problem>;
+
+    /// Counts the keys that `patterns` would convert. This call blocks.
+    fn count_conversions(
+        &self,
+        service: &Service,
+        application: &str,
+        patterns: &NonSessionPatterns,
+    ) -> Result<ConversionCounts, Problem>;
+}
+
+/// The effect of a pattern change on the existing keys.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+pub struct ConversionCounts {
+    /// Sessions that become non-session keys.
+    pub to_non_session: u64,
+    /// The subset of `to_non_session` that has a user.
+    pub logins_to_non_session: u64,
+    /// Non-session keys that become sessions.
+    pub to_sessions: u64,
+    /// The total size of non-session values after conversion.
+    pub non_session_bytes: u64,
 }

@@ -41,7 +41,7 @@ impl ServiceCall<'_> {
         ensure_updatable(&found.status, id)?;
         // Revoking the user or the tag identified by the new data would miss this session.
         if found.session.stored_key.is_some()
-            && self.service.has_other_login(&found.session, data)?
+            && (self.service.stored_values).has_other_login(self.service, &found.session, data)?
         {
             let detail = "the data identifies a different user from the session's, or different \
                           tags; no changes were made. Store the new login under its key through the \

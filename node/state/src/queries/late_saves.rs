@@ -4,7 +4,7 @@
 //! replaces an unknown ID, the key stays closed permanently. Otherwise, it reopens when it is read after
 //! the *quarantine*: a real login reads its key first, but so does the redirect after a logout.
 //!
-//! `service/src/stored/regeneration.rs` and `service/src/actors/closed_keys/moves.rs` follow a
+//! `stored/src/regeneration.rs` and `stored/src/closed_keys/moves.rs` follow a
 //! login that moves to a new key.
 
 use crate::{REQUEST_DURATION_MAX_MS, State};

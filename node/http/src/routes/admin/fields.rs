@@ -10,6 +10,7 @@ use curfew_platform::clock::wait::{self, Deadline};
 use curfew_service::configuration::{Change, FieldsRequest, NonSessionKeysView};
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::error::Problem;
+use curfew_stored::survey;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -186,10 +187,10 @@ impl Translation for ChangeFields {
 }
 
 async fn build_view(call: &Call, application: &str) -> Result<FieldsView, Problem> {
-    let survey = call.service().survey(application).await?;
-    let unmatched = call.service().unmatched_paths(application).await?;
-    let tokens = call.service().unlinked_tokens(application).await?;
-    let users = call.service().sample_users(application).await?;
+    let survey = survey::report(call.service(), application).await?;
+    let unmatched = survey::unmatched_paths(call.service(), application).await?;
+    let tokens = survey::unlinked_tokens(call.service(), application).await?;
+    let users = survey::sample_users(call.service(), application).await?;
     let state = call.service().state();
     let mut stored = StoreReport::new(&state, application);
     stored.warnings.extend(users.is_encrypted.then(|| {

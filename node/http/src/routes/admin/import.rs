@@ -9,8 +9,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use curfew_model::domain::{LogIndex, Position, TokenHash};
 use curfew_service::error::{Kind, Problem};
-use curfew_service::stored::{ImportOutcome, ImportRun, ImportedValue};
 use curfew_service::write::AppliedWrite;
+use curfew_stored::{ImportOutcome, ImportRun, ImportedValue, StoredSessions};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -158,9 +158,11 @@ impl WriteRequest for ImportSessions {
     }
 
     async fn execute(&mut self, call: &Call) -> Result<AppliedWrite, EarlyReturn> {
-        let import = call
-            .service()
-            .import(&self.run, &self.sessions, &self.removed);
+        let import = StoredSessions::new(call.service(), &call.shared.store, None).import_batch(
+            &self.run,
+            &self.sessions,
+            &self.removed,
+        );
         let (results, revoked_count) = import.await.map_err(|problem| match problem.kind() {
             // The API key has the right scope, but the request refers to another application's
             // session.
@@ -213,8 +215,7 @@ pub(crate) async fn list_imported(call: Call) -> HandlerResult {
     let cursor = cursor.map_err(|_| {
         Problem::invalid_field("cursor must be the next_cursor value from the previous page")
     })?;
-    let page = call
-        .service()
+    let page = StoredSessions::new(call.service(), &call.shared.store, None)
         .imported_keys(&application, source, cursor)
         .await?;
     Ok(HttpResponse::Ok().json(ImportedPage {

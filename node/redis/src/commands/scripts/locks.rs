@@ -6,7 +6,7 @@ use crate::commands::call::{CommandReply, parse_integer};
 use crate::commands::lifetime::TimeUnit;
 use crate::error::CommandResult;
 use crate::reply::Reply;
-use curfew_service::stored::{Condition, Lifetime, StoredSessions, StoredValue};
+use curfew_stored::{Condition, Lifetime, StoredSessions, StoredValue};
 
 /// How a script reports success or failure.
 #[derive(Clone, Copy)]

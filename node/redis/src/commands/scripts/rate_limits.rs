@@ -8,7 +8,7 @@ use crate::commands::lifetime::TimeUnit;
 use crate::error::CommandResult;
 use crate::reply::Reply;
 use curfew_model::command::CounterIncrement;
-use curfew_service::stored::Lifetime;
+use curfew_stored::Lifetime;
 
 /// The positions of a rate limiter script's arguments.
 #[derive(Clone, Copy)]

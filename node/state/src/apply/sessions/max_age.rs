@@ -4,7 +4,7 @@
 //! periodic cleanup visits the existing sessions in batches and gives each of them a deadline.
 //!
 //! A stored session that moves to a new key inherits its maximum age in
-//! `service/src/actors/closed_keys/max_age.rs`.
+//! `stored/src/closed_keys/max_age.rs`.
 
 use crate::State;
 use crate::apply::Entry;

@@ -1,14 +1,15 @@
 //! Extracts the user and the device from a stored session's value.
 
-use crate::error::Problem;
-use crate::provider::link::login_from_stored_value;
-use crate::service::Service;
+use crate::handle::decrypt_session_key;
 use curfew_consensus::propose::NotApplied;
 use curfew_model::command::ReindexedSession;
 use curfew_model::domain::{
     DatabaseCopy, LogIndex, NonSessionPatterns, Provider, ProviderLink, Session, SessionFields,
     Timestamp, check_tag, check_user_id,
 };
+use curfew_service::error::Problem;
+use curfew_service::provider::link::login_from_stored_value;
+use curfew_service::service::Service;
 use curfew_state::{ApplicationStore, SessionData, State};
 use curfew_values::{
     Guess, Inspection, ParseStatus, empty_session, extract_text, guess_user, inspect,
@@ -26,7 +27,7 @@ static LARGE_VALUE_PERMITS: Semaphore = Semaphore::const_new(1);
 /// A snapshot of an application's field settings, so that values can be parsed without holding the
 /// state lock.
 #[derive(Clone)]
-pub(super) struct ValueReader {
+pub(crate) struct ValueReader {
     store: Option<Arc<ApplicationStore>>,
     default_user_paths: Arc<[String]>,
     /// Whether the application has logins that aren't guesses, so that its sessions look different.
@@ -35,61 +36,63 @@ pub(super) struct ValueReader {
     providers: Option<(Arc<[Arc<Provider>]>, Timestamp)>,
 }
 
-pub(super) struct ParsedValue {
-    pub(super) inspection: Inspection,
+pub(crate) struct ParsedValue {
+    pub(crate) inspection: Inspection,
     /// Set if the inspection's user is a guess.
-    pub(super) guess: Option<Guess>,
+    pub(crate) guess: Option<Guess>,
     /// The user agent and IP address, as JSON attributes.
-    pub(super) device: Option<String>,
-    pub(super) link: Option<ProviderLink>,
+    pub(crate) device: Option<String>,
+    pub(crate) link: Option<ProviderLink>,
     /// `None` if the application has no tag fields, or the value is unreadable.
-    pub(super) tags: Option<Vec<String>>,
+    pub(crate) tags: Option<Vec<String>>,
 }
 
-impl Service {
-    pub(super) fn value_reader(&self, state: &State, application: &str) -> ValueReader {
-        let counts = state.application_stored_counts(application);
-        ValueReader {
-            has_known_logins: counts.with_user > counts.guessed,
-            store: state.application_store(application).cloned(),
-            default_user_paths: self.user_fields.clone(),
-            providers: state
-                .application_providers(application)
-                .map(|providers| (providers.clone(), self.cluster.now())),
-        }
+pub(crate) fn value_reader(service: &Service, state: &State, application: &str) -> ValueReader {
+    let counts = state.application_stored_counts(application);
+    ValueReader {
+        has_known_logins: counts.with_user > counts.guessed,
+        store: state.application_store(application).cloned(),
+        default_user_paths: service.user_fields.clone(),
+        providers: state
+            .application_providers(application)
+            .map(|providers| (providers.clone(), service.cluster.now())),
     }
+}
 
-    /// Whether `value` identifies a different user or different tags from the session's.
-    pub(crate) fn has_other_login(&self, session: &Session, value: &[u8]) -> Result<bool, Problem> {
-        let state = self.cluster.view().read();
-        let reader = self.value_reader(&state, &session.client_id);
-        let data = state.session_data(session.rev);
-        drop(state);
-        let key = data
-            .and_then(|data| self.decrypt_session_key(session, &data))
-            .unwrap_or_default();
-        let parsed = reader.inspect(&key, value, true)?;
-        let counts = parsed.guess.is_none() || session.is_provisional;
-        let is_other = (parsed.inspection.user).is_some_and(|user| user != session.user());
-        Ok(counts && is_other || parsed.tags.is_some_and(|tags| tags != session.tags))
-    }
+/// Whether `value` identifies a different user or different tags from the session's.
+pub(crate) fn has_other_login(
+    service: &Service,
+    session: &Session,
+    value: &[u8],
+) -> Result<bool, Problem> {
+    let state = service.cluster.view().read();
+    let reader = value_reader(service, &state, &session.client_id);
+    let data = state.session_data(session.rev);
+    drop(state);
+    let key = data
+        .and_then(|data| decrypt_session_key(service, session, &data))
+        .unwrap_or_default();
+    let parsed = reader.inspect(&key, value, true)?;
+    let counts = parsed.guess.is_none() || session.is_provisional;
+    let is_other = (parsed.inspection.user).is_some_and(|user| user != session.user());
+    Ok(counts && is_other || parsed.tags.is_some_and(|tags| tags != session.tags))
 }
 
 impl ValueReader {
-    pub(super) fn version(&self) -> LogIndex {
+    pub(crate) fn version(&self) -> LogIndex {
         self.store.as_ref().map_or(0, |store| store.fields_version)
     }
 
-    pub(super) fn is_non_session_key(&self, key: &[u8]) -> bool {
+    pub(crate) fn is_non_session_key(&self, key: &[u8]) -> bool {
         self.patterns().contains(key)
     }
 
-    pub(super) fn new_key_at_login(&self) -> Option<bool> {
+    pub(crate) fn new_key_at_login(&self) -> Option<bool> {
         self.store.as_ref()?.new_key_at_login
     }
 
     /// Whether a value without a TTL is a permanent record, and not a session or a one-time token.
-    pub(super) fn is_record(
+    pub(crate) fn is_record(
         &self,
         patterns: &NonSessionPatterns,
         key: &[u8],
@@ -102,7 +105,7 @@ impl ValueReader {
             && !patterns.has_exception_for(key)
     }
 
-    pub(super) fn patterns(&self) -> &NonSessionPatterns {
+    pub(crate) fn patterns(&self) -> &NonSessionPatterns {
         static NONE: NonSessionPatterns = NonSessionPatterns {
             patterns: Vec::new(),
             exceptions: Vec::new(),
@@ -111,7 +114,7 @@ impl ValueReader {
     }
 
     /// Describes the copy of a login that the framework keeps in its database until `expires_at`.
-    pub(super) fn database_copy(
+    pub(crate) fn database_copy(
         &self,
         key: &[u8],
         value: &[u8],
@@ -124,7 +127,7 @@ impl ValueReader {
         })
     }
 
-    pub(super) fn has_no_logins(&self) -> bool {
+    pub(crate) fn has_no_logins(&self) -> bool {
         (self.store.as_ref()).is_some_and(|store| store.has_no_logins)
     }
 
@@ -153,7 +156,7 @@ impl ValueReader {
 
     /// Identifies the user, the framework, the device, and the provider's login. Fails if the value
     /// is too large to parse.
-    pub(super) fn inspect(
+    pub(crate) fn inspect(
         &self,
         key: &[u8],
         value: &[u8],
@@ -164,7 +167,7 @@ impl ValueReader {
 
     /// Like [`Self::inspect`], but parses large values on a blocking thread to avoid stalling other
     /// clients.
-    pub(super) async fn read(
+    pub(crate) async fn read(
         &self,
         key: &[u8],
         value: &[u8],
@@ -246,7 +249,7 @@ impl ValueReader {
 
     /// Recomputes a session's record from its value, or returns `None` if it is up to date. If
     /// `key` is `None`, paths scoped to a key prefix never match.
-    pub(super) fn reindex(
+    pub(crate) fn reindex(
         &self,
         key: Option<&[u8]>,
         session: &Session,

@@ -1,13 +1,13 @@
 //! Reads the value under a key.
 
-use super::handle::{StoredSessions, locked_key};
-use super::transaction_draft::StoredValue;
-use crate::actors::closed_keys::{Found, Read};
-use crate::error::{Problem, problems};
-use crate::scope::ApiScope;
+use crate::closed_keys::{Found, Read};
+use crate::handle::{StoredSessions, locked_key};
+use crate::transaction_draft::StoredValue;
 use bytes::Bytes;
 use curfew_model::command::{ApplicationRead, Command};
 use curfew_model::domain::TokenHash;
+use curfew_service::error::{Problem, problems};
+use curfew_service::scope::ApiScope;
 use curfew_values::has_database_fallback;
 
 impl StoredSessions<'_> {
@@ -36,7 +36,7 @@ impl StoredSessions<'_> {
         Ok(self.find(key).await?.map(|stored| stored.ttl_ms))
     }
 
-    pub(super) async fn find(self, key: &[u8]) -> Result<Option<StoredValue>, Problem> {
+    pub(crate) async fn find(self, key: &[u8]) -> Result<Option<StoredValue>, Problem> {
         self.retry_if_moved(async || self.find_once(key).await)
             .await
     }

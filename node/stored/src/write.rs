@@ -1,12 +1,11 @@
 //! Stores the value under a key.
 
-use super::handle::{Lifetime, StoredSessions, locked_key, wrong_application_error};
-use super::non_session::NonSessionKey;
-use super::transaction_draft::{ActiveSession, PendingValue};
-use super::value_reader::{ParsedValue, ValueReader};
-use crate::actors::closed_keys::{Continuation, Found};
-use crate::error::{Kind, Problem, RejectionCause, problems};
-use crate::scope::ApiScope;
+use crate::closed_keys::{Continuation, Found};
+use crate::handle::{Lifetime, StoredSessions, locked_key, wrong_application_error};
+use crate::non_session::NonSessionKey;
+use crate::transaction_draft::{ActiveSession, PendingValue};
+use crate::value_reader::value_reader;
+use crate::value_reader::{ParsedValue, ValueReader};
 use aws_lc_rs::hmac;
 use bytes::Bytes;
 use curfew_model::command::{
@@ -17,8 +16,10 @@ use curfew_model::domain::{
     Blob, DropReason, RejectionKind, SessionWriter, StoredSessionKey, TokenHash,
 };
 use curfew_platform::random;
+use curfew_service::error::{Kind, Problem, RejectionCause, problems};
+use curfew_service::scope::ApiScope;
 use curfew_telemetry::names;
-use curfew_values::{ParseStatus, StoredHash, Writer, is_credential_key, may_be_encrypted_session};
+use curfew_values::{ParseStatus, StoredHash, Writer, may_be_encrypted_session};
 
 /// Dropped saves per key before a problem is reported. A few are normal after a revocation.
 const OLD_KEY_WRITES_MIN: u32 = 3;
@@ -57,7 +58,7 @@ impl StoredSessions<'_> {
     }
 
     /// Like [`Self::put`], but also accepts an encoded hash.
-    pub(super) async fn put_value(
+    pub(crate) async fn put_value(
         self,
         key: &[u8],
         value: &[u8],
@@ -68,53 +69,6 @@ impl StoredSessions<'_> {
         let lifetime = self.resolve_lifetime(lifetime);
         self.retry_if_moved(async || self.put_once(key, value, lifetime, condition).await)
             .await
-    }
-
-    /// Returns the non-session key to write, unless the value is to be stored as a session.
-    pub(super) async fn non_session_target<'k>(
-        self,
-        key: &'k [u8],
-        value: &[u8],
-        lifetime: RequestedLifetime,
-    ) -> Result<Option<NonSessionKey<'k>>, Problem> {
-        let current = self.resolve_non_session_key(key).await?;
-        let reader = self.reader();
-        if current.is_some() && reader.is_non_session_key(key) {
-            return Ok(current);
-        }
-        if lifetime.ms().is_some() || is_credential_key(key) {
-            return Ok(None);
-        }
-        let token = self.token(key)?;
-        let is_session = self
-            .call
-            .state()
-            .last_login(&token, self.application())
-            .is_some()
-            || current.is_none() && self.has_ttl(&token, lifetime)?;
-        let is_record = !is_session
-            && reader.is_record(
-                reader.patterns(),
-                key,
-                &reader.read(key, value, false).await?,
-            );
-        is_record.then(|| self.non_session_key(key)).transpose()
-    }
-
-    /// Whether the key's session will have a TTL after a write with this lifetime.
-    fn has_ttl(self, token: &TokenHash, lifetime: RequestedLifetime) -> Result<bool, Problem> {
-        if lifetime != RequestedLifetime::Keep {
-            return Ok(lifetime.ms().is_some());
-        }
-        let pending = self.draft.and_then(|draft| {
-            let draft = draft.try_borrow().ok()?;
-            Some(draft.keys.iter().find(|key| key.token == *token)?.value())
-        });
-        let stored = match pending {
-            Some(stored) => stored,
-            None => self.find_active(token)?.and_then(|active| active.value),
-        };
-        Ok(stored.is_some_and(|stored| stored.ttl_ms.is_some()))
     }
 
     async fn put_non_session(
@@ -279,7 +233,7 @@ impl StoredSessions<'_> {
     }
 
     /// Counts a dropped save. Most are harmless, but repeated ones can indicate a wrong setting.
-    pub(super) fn report_late_write(self, tombstone: Option<StoredSessionKey>) {
+    pub(crate) fn report_late_write(self, tombstone: Option<StoredSessionKey>) {
         let metadata = tombstone.map(|key| key.metadata).unwrap_or_default();
         let mut labels = vec![("application", self.application().to_owned())];
         if let Some(reason @ DropReason::Quarantine) = metadata.drop_reason {
@@ -367,15 +321,13 @@ impl StoredSessions<'_> {
             .has_login_ended(token, application, user.as_deref(), now))
     }
 
-    pub(super) fn reader(self) -> ValueReader {
-        self.call
-            .service
-            .value_reader(&self.call.state(), self.application())
+    pub(crate) fn reader(self) -> ValueReader {
+        value_reader(self.call.service, &self.call.state(), self.application())
     }
 
     /// Returns whether the write took effect. Rebuilds the command if the
     /// application's fields change concurrently.
-    pub(super) async fn store(
+    pub(crate) async fn store(
         self,
         build_command: impl AsyncFn() -> Result<StoreSession, Problem>,
     ) -> Result<bool, Problem> {
@@ -395,7 +347,7 @@ impl StoredSessions<'_> {
         }
     }
 
-    pub(super) async fn store_command(
+    pub(crate) async fn store_command(
         self,
         key: &[u8],
         value: &[u8],
@@ -494,7 +446,7 @@ impl StoredSessions<'_> {
         Ok(put)
     }
 
-    pub(super) fn check_value_size(self, value: &[u8]) -> Result<(), Problem> {
+    pub(crate) fn check_value_size(self, value: &[u8]) -> Result<(), Problem> {
         let bytes = value.len();
         let max = self.call.state().policy().session_data_max_bytes;
         if bytes as u64 > max {
@@ -506,7 +458,7 @@ impl StoredSessions<'_> {
 }
 
 /// Translates the rejection of a key that another application has claimed concurrently.
-pub(super) fn map_key_conflict(problem: Problem) -> Problem {
+pub(crate) fn map_key_conflict(problem: Problem) -> Problem {
     if problem.is_token_in_use() {
         wrong_application_error()
     } else {

@@ -1,15 +1,15 @@
 //! Renews a stored session.
 
-use super::handle::{Lifetime, StoredSessions};
-use super::transaction_draft::ActiveSession;
-use super::write::Condition;
-use crate::actors::closed_keys::Found;
-use crate::error::{Kind, Problem};
-use crate::scope::ApiScope;
+use crate::closed_keys::Found;
+use crate::handle::{Lifetime, StoredSessions};
+use crate::transaction_draft::ActiveSession;
+use crate::write::Condition;
 use curfew_model::command::{
     Command, NonSessionChange, RenewStoredSession, RequestedLifetime, StoredWrite,
 };
 use curfew_model::domain::{RejectionKind, StoredLifetime};
+use curfew_service::error::{Kind, Problem};
+use curfew_service::scope::ApiScope;
 use curfew_state::DiskUse;
 use curfew_telemetry::names;
 
@@ -94,7 +94,7 @@ impl StoredSessions<'_> {
     }
 
     /// Returns whether the session is still active.
-    pub(super) async fn renew(
+    pub(crate) async fn renew(
         self,
         current: &ActiveSession,
         lifetime: RequestedLifetime,
@@ -117,7 +117,7 @@ impl StoredSessions<'_> {
 
     /// Whether a full disk may drop `write` without an error. A shorter TTL can be a logout, so only
     /// other renewals qualify.
-    pub(super) fn can_skip(self, write: &StoredWrite) -> bool {
+    pub(crate) fn can_skip(self, write: &StoredWrite) -> bool {
         let is_renewal = match write {
             StoredWrite::Renew(_) => true,
             StoredWrite::NonSession(write) => matches!(write.change, NonSessionChange::Expire(_)),
@@ -135,7 +135,7 @@ impl StoredSessions<'_> {
         }
     }
 
-    pub(super) fn report_skipped_renewal(self) {
+    pub(crate) fn report_skipped_renewal(self) {
         let service = self.call.service;
         let error = "a TTL was not renewed because the disk is full; the key keeps its previous expiration time";
         service.rejections.record(
@@ -147,7 +147,7 @@ impl StoredSessions<'_> {
     }
 
     /// Returns `None` if the current expiration time is sufficient.
-    pub(super) fn renew_command(
+    pub(crate) fn renew_command(
         self,
         current: &ActiveSession,
         requested: RequestedLifetime,
@@ -171,14 +171,14 @@ impl StoredSessions<'_> {
     }
 
     /// Counts a lifetime capped by the policy, and logs a warning once per application and setting.
-    pub(super) fn report_capped_lifetime(self, lifetime: StoredLifetime, has_user: bool) {
+    pub(crate) fn report_capped_lifetime(self, lifetime: StoredLifetime, has_user: bool) {
         if !lifetime.is_capped {
             return;
         }
         let application = self.application().to_owned();
         let setting = StoredLifetime::limit_setting(has_user);
         metrics::counter!(names::LIFETIMES_CUT_TOTAL, "application" => application.clone(), "setting" => setting).increment(1);
-        let mut logged_caps = self.call.service.logged_lifetime_caps.lock();
+        let mut logged_caps = self.store.logged_lifetime_caps.lock();
         if logged_caps.insert((application, setting)) {
             tracing::warn!(
                 application = self.application(),

@@ -6,18 +6,18 @@
 //!
 //! `state/src/apply/stored/transaction.rs` applies the entry.
 
-use super::handle::StoredSessions;
-use super::transaction_draft::{SessionDraft, TransactionDraft};
-use super::write::map_key_conflict;
-use crate::error::{Kind, Problem, problems};
-use crate::scope::ApiScope;
-use crate::write::partial_write_error;
+use crate::handle::StoredSessions;
+use crate::transaction_draft::{SessionDraft, TransactionDraft};
+use crate::write::map_key_conflict;
 use curfew_consensus::propose::NotApplied;
 use curfew_model::command::{
     Command, PutCondition, RemoveCondition, RequestedLifetime, StoreSession, StoredVersion,
     StoredWrite, Transaction,
 };
 use curfew_model::domain::{ProviderLink, TokenHash, non_session_slot};
+use curfew_service::error::{Kind, Problem, problems};
+use curfew_service::scope::ApiScope;
+use curfew_service::write::partial_write_error;
 use curfew_telemetry::names;
 use std::cell::RefCell;
 
@@ -110,7 +110,7 @@ impl StoredSessions<'_> {
             .await?;
             let draft = draft.into_inner();
             if let Some(key) = draft.first_key().filter(|_| guard.is_none()) {
-                guard = Some(self.call.service.key_locks.lock(key).await);
+                guard = Some(self.store.key_locks.lock(key).await);
             }
             if self.commit(watched, draft).await? {
                 return Ok(Some(result));

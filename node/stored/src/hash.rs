@@ -2,13 +2,13 @@
 //!
 //! Spring Session uses hashes. `model/src/command/hash.rs` defines the updates to their fields.
 
-use super::handle::{Lifetime, StoredSessions};
-use super::transaction_draft::StoredValue;
-use super::write::Condition;
-use crate::error::{Problem, problems};
-use crate::scope::ApiScope;
+use crate::handle::{Lifetime, StoredSessions};
+use crate::transaction_draft::StoredValue;
+use crate::write::Condition;
 use curfew_model::command::{HashUpdate, NonSessionChange, Rejection};
 use curfew_model::domain::Timestamp;
+use curfew_service::error::{Problem, problems};
+use curfew_service::scope::ApiScope;
 use curfew_values::StoredHash;
 
 impl StoredValue {
@@ -103,7 +103,7 @@ impl StoredSessions<'_> {
 
     /// Reads a value inside a transaction. The read is not recorded, so it cannot make a late save
     /// look like a new login.
-    pub(super) async fn read_for_update(self, key: &[u8]) -> Result<Option<StoredValue>, Problem> {
+    pub(crate) async fn read_for_update(self, key: &[u8]) -> Result<Option<StoredValue>, Problem> {
         let token = self.token(key)?;
         self.reindex_if_needed(key, &token).await?;
         if let Some(non_session_key) = self.resolve_non_session_key(key).await? {

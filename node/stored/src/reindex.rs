@@ -5,15 +5,17 @@
 //!
 //! `state/src/apply/stored/fields.rs` applies the results.
 
-use super::handle::StoredSessions;
-use super::key_conversion::convert_all_keys;
-use super::value_reader::ValueReader;
-use crate::error::Problem;
-use crate::service::Service;
-use crate::write::propose_as_node;
+use crate::handle::StoredSessions;
+use crate::handle::decrypt_session_key;
+use crate::key_conversion::convert_all_keys;
+use crate::value_reader::ValueReader;
+use crate::value_reader::value_reader;
 use curfew_model::command::{Command, LISTED_SESSIONS_MAX, Outcome, PeriodicTask, Reread};
 use curfew_model::domain::{LogIndex, Session, TokenHash};
 use curfew_platform::clock::wait;
+use curfew_service::error::Problem;
+use curfew_service::service::Service;
+use curfew_service::write::propose_as_node;
 use curfew_state::{Reindex, SessionData};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -94,7 +96,7 @@ fn read_next_batch(service: &Service, reindex: Reindex) -> Reread {
     );
     let reader = |(session, _): &(Arc<Session>, SessionData)| {
         (
-            service.value_reader(&state, &session.client_id),
+            value_reader(service, &state, &session.client_id),
             state.link(session.rev).is_some(),
         )
     };
@@ -106,7 +108,7 @@ fn read_next_batch(service: &Service, reindex: Reindex) -> Reread {
             next = Some(session.rev);
             break;
         }
-        let key = service.decrypt_session_key(session, data);
+        let key = decrypt_session_key(service, session, data);
         sessions.extend(reader.reindex(key.as_deref(), session, data, is_linked));
     }
     Reread {
@@ -118,7 +120,7 @@ fn read_next_batch(service: &Service, reindex: Reindex) -> Reread {
 
 impl StoredSessions<'_> {
     /// Reindexes the session at a key if the running reindex has not reached it yet.
-    pub(super) async fn reindex_if_needed(
+    pub(crate) async fn reindex_if_needed(
         self,
         key: &[u8],
         token: &TokenHash,
@@ -132,7 +134,7 @@ impl StoredSessions<'_> {
 
     /// During a reindex, returns the start index of the session at a key if its record matches its
     /// value. Otherwise returns 0.
-    pub(super) fn reindexed_rev(self, key: &[u8], token: &TokenHash) -> LogIndex {
+    pub(crate) fn reindexed_rev(self, key: &[u8], token: &TokenHash) -> LogIndex {
         let rev = {
             let state = self.call.state();
             state
@@ -149,7 +151,7 @@ impl StoredSessions<'_> {
         let session = state.active_session_by_token(token, self.call.now())?;
         let reindex = state.pending_reindex(session.rev)?;
         let data = state.session_data(session.rev)?;
-        let reader = self.call.service.value_reader(&state, &session.client_id);
+        let reader = value_reader(self.call.service, &state, &session.client_id);
         let is_linked = state.link(session.rev).is_some();
         drop(state);
         Some(Reread {

@@ -1,16 +1,16 @@
 //! Deletes keys and revokes their stored sessions.
 
-use super::handle::StoredSessions;
-use crate::actors::AuditKind;
-use crate::actors::closed_keys::Found;
-use crate::audit::describe_session;
-use crate::error::{Kind, Problem, problems};
-use crate::scope::ApiScope;
-use crate::write::partial_write_error;
+use crate::closed_keys::Found;
+use crate::handle::StoredSessions;
 use curfew_model::command::{
     Command, EndStoredSession, Exclude, ExclusionTarget, NonSessionChange, RemoveCondition,
 };
 use curfew_model::domain::{Session, TokenHash};
+use curfew_service::actors::AuditKind;
+use curfew_service::audit::describe_session;
+use curfew_service::error::{Kind, Problem, problems};
+use curfew_service::scope::ApiScope;
+use curfew_service::write::partial_write_error;
 use futures::future::join_all;
 use std::sync::Arc;
 
@@ -188,7 +188,7 @@ impl StoredSessions<'_> {
         Ok(sessions)
     }
 
-    pub(super) fn remove_command(
+    pub(crate) fn remove_command(
         self,
         session: &Session,
         condition: RemoveCondition,
@@ -203,7 +203,7 @@ impl StoredSessions<'_> {
 
     /// Records in the audit log that these sessions are being revoked. Deleting an anonymous
     /// session does not count as a revocation.
-    pub(super) fn audit_revocations<'s>(self, sessions: impl Iterator<Item = &'s Arc<Session>>) {
+    pub(crate) fn audit_revocations<'s>(self, sessions: impl Iterator<Item = &'s Arc<Session>>) {
         let mut logins = sessions.filter(|session| session.user_id.is_some());
         let Some(first) = logins.next() else { return };
         let target = match logins.count() {

@@ -3,10 +3,8 @@
 //! They are also called *plain keys*. `model/src/command/non_session.rs` defines the commands, and
 //! `state/src/apply/stored/non_session.rs` applies them.
 
-use super::handle::StoredSessions;
-use super::transaction_draft::StoredValue;
-use crate::error::{Kind, Problem, problems};
-use crate::scope::ApiScope;
+use crate::handle::StoredSessions;
+use crate::transaction_draft::StoredValue;
 use curfew_model::command::{
     Command, CounterIncrement, Float, HashUpdate, NonSessionChange, NonSessionWrite, Rejection,
 };
@@ -14,20 +12,22 @@ use curfew_model::domain::{
     Blob, LogIndex, NonSessionContent, Owner, Timestamp, TokenHash, non_session_slot,
 };
 use curfew_platform::random;
+use curfew_service::error::{Kind, Problem, problems};
+use curfew_service::scope::ApiScope;
 use curfew_state::NonSessionValue;
 use curfew_values::StoredHash;
 
 /// A key that matches the non-session patterns as of `fields_version`, or that has a permanent record.
 #[derive(Clone, Copy)]
-pub(super) struct NonSessionKey<'k> {
+pub(crate) struct NonSessionKey<'k> {
     key: &'k [u8],
-    pub(super) token: TokenHash,
-    pub(super) slot: TokenHash,
+    pub(crate) token: TokenHash,
+    pub(crate) slot: TokenHash,
     fields_version: LogIndex,
 }
 
 impl StoredSessions<'_> {
-    pub(super) fn non_session_key(self, key: &[u8]) -> Result<NonSessionKey<'_>, Problem> {
+    pub(crate) fn non_session_key(self, key: &[u8]) -> Result<NonSessionKey<'_>, Problem> {
         let token = self.token(key)?;
         Ok(NonSessionKey {
             key,
@@ -48,7 +48,7 @@ impl StoredSessions<'_> {
     }
 
     /// Returns `None` for a session key. Performs any pending conversion of the key first.
-    pub(super) async fn resolve_non_session_key(
+    pub(crate) async fn resolve_non_session_key(
         self,
         key: &[u8],
     ) -> Result<Option<NonSessionKey<'_>>, Problem> {
@@ -89,7 +89,7 @@ impl StoredSessions<'_> {
     }
 
     /// Whether the key has a session or a record, with the transaction's writes applied.
-    pub(super) async fn exists_in_draft(self, key: &[u8]) -> Result<bool, Problem> {
+    pub(crate) async fn exists_in_draft(self, key: &[u8]) -> Result<bool, Problem> {
         Ok(match self.resolve_non_session_key(key).await? {
             Some(key) => self.non_session_content(key)?.is_some(),
             None => self.with_draft_entry(self.token(key)?, |key| key.has_session())? == Some(true),
@@ -97,7 +97,7 @@ impl StoredSessions<'_> {
     }
 
     /// Deletes the key's record in the transaction, because a session is about to replace it.
-    pub(super) async fn remove_record_in_draft(self, key: &[u8]) -> Result<(), Problem> {
+    pub(crate) async fn remove_record_in_draft(self, key: &[u8]) -> Result<(), Problem> {
         if let Some(key) = self.resolve_non_session_key(key).await? {
             self.update_non_session(key, NonSessionChange::Delete)
                 .await?;
@@ -107,7 +107,7 @@ impl StoredSessions<'_> {
 
     /// Like [`Self::resolve_non_session_key`], but also returns a key that cannot be converted to a
     /// session, so that it can still be deleted.
-    pub(super) async fn resolve_key_for_deletion(
+    pub(crate) async fn resolve_key_for_deletion(
         self,
         key: &[u8],
     ) -> Result<Option<NonSessionKey<'_>>, Problem> {
@@ -176,7 +176,7 @@ impl StoredSessions<'_> {
     }
 
     /// Reads a value from this node's state, with the transaction's pending writes applied.
-    pub(super) fn non_session_value(
+    pub(crate) fn non_session_value(
         self,
         key: NonSessionKey<'_>,
     ) -> Result<Option<StoredValue>, Problem> {
@@ -212,7 +212,7 @@ impl StoredSessions<'_> {
     }
 
     /// Applies `change` and returns the integer result of [`NonSessionChange::apply_to`].
-    pub(super) async fn update_non_session(
+    pub(crate) async fn update_non_session(
         self,
         key: NonSessionKey<'_>,
         change: NonSessionChange,
@@ -296,7 +296,7 @@ impl StoredSessions<'_> {
     }
 
     /// Builds a deletion, which needs only the key's hash.
-    pub(super) fn build_non_session_deletion(
+    pub(crate) fn build_non_session_deletion(
         self,
         value: &NonSessionValue,
         change: NonSessionChange,

@@ -6,6 +6,10 @@
 //!
 //! Every operation first checks whether its key is a non-session key (`non_session.rs`).
 
+#![forbid(unsafe_code)]
+
+mod classify;
+mod closed_keys;
 mod expiry;
 mod handle;
 mod hash;
@@ -19,7 +23,8 @@ mod regeneration;
 mod reindex;
 mod remove;
 mod rename;
-mod survey;
+mod store;
+pub mod survey;
 mod transaction;
 mod transaction_draft;
 mod value_reader;
@@ -27,10 +32,10 @@ mod write;
 
 pub use handle::{Lifetime, StoredSessions};
 pub use import::{ImportOutcome, ImportRun, ImportedValue};
-pub use key_conversion::ConversionCounts;
 pub use list::ListedKey;
 pub use recent_reads::RecentReads;
 pub use reindex::reindex_while_leading;
+pub use store::Store;
 pub use transaction::WatchedKeys;
 pub use transaction_draft::StoredValue;
 pub use write::Condition;

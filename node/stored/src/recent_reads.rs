@@ -1,7 +1,7 @@
 //! Tracks the keys that a connection has read. The state uses this to detect a late save: a write
 //! from a request that read the session before it was revoked.
 
-use crate::actors::closed_keys::{Found, Read};
+use crate::closed_keys::{Found, Read};
 use curfew_model::domain::{Session, TokenHash};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,11 +15,11 @@ pub struct RecentReads {
     /// The last read of each recently used key.
     keys: VecDeque<(TokenHash, Read)>,
     /// The PHP login that the current request looked for and found ended.
-    pub(super) ended_login: Option<Arc<Session>>,
+    pub(crate) ended_login: Option<Arc<Session>>,
 }
 
 impl RecentReads {
-    pub(super) fn record(&mut self, key: TokenHash, read: Read) {
+    pub(crate) fn record(&mut self, key: TokenHash, read: Read) {
         self.keys.retain(|(entry_key, _)| *entry_key != key);
         if self.keys.len() == KEYS_MAX {
             self.keys.pop_front();
@@ -27,12 +27,12 @@ impl RecentReads {
         self.keys.push_back((key, read));
     }
 
-    pub(super) fn remove_if(&mut self, predicate: impl Fn(&TokenHash) -> bool) {
+    pub(crate) fn remove_if(&mut self, predicate: impl Fn(&TokenHash) -> bool) {
         self.keys.retain(|(key, _)| !predicate(key));
     }
 
     /// Replaces the state of the matching keys whose login the connection's request still has open.
-    pub(super) fn close(&mut self, matches: impl Fn(&TokenHash) -> bool, found: Found) {
+    pub(crate) fn close(&mut self, matches: impl Fn(&TokenHash) -> bool, found: Found) {
         for (key, read) in &mut self.keys {
             if read.found.is_open() && matches(key) {
                 read.found = found;
@@ -41,12 +41,12 @@ impl RecentReads {
     }
 
     /// Returns the logins that the connection has read and not saved since, newest first.
-    pub(super) fn open_logins(&self) -> impl Iterator<Item = Read> {
+    pub(crate) fn open_logins(&self) -> impl Iterator<Item = Read> {
         let reads = self.keys.iter().rev().map(|(_, read)| *read);
         reads.filter(|read| read.found.is_open())
     }
 
-    pub(super) fn get(&self, key: &TokenHash) -> Option<Read> {
+    pub(crate) fn get(&self, key: &TokenHash) -> Option<Read> {
         let entry = self.keys.iter().find(|(entry_key, _)| entry_key == key);
         entry.map(|(_, read)| *read)
     }

@@ -1,11 +1,11 @@
 //! Moves a stored session to another key.
 
-use super::handle::{Lifetime, StoredSessions};
-use super::transaction_draft::{PendingValue, RenamedSession, StoredValue};
-use super::write::Condition;
-use crate::error::Problem;
-use crate::scope::ApiScope;
+use crate::handle::{Lifetime, StoredSessions};
+use crate::transaction_draft::{PendingValue, RenamedSession, StoredValue};
+use crate::write::Condition;
 use curfew_model::command::RequestedLifetime;
+use curfew_service::error::Problem;
+use curfew_service::scope::ApiScope;
 
 impl StoredSessions<'_> {
     /// Revokes the session at `from` and recreates it at `to` with the same value, user, link, and

@@ -1,16 +1,17 @@
 //! The context shared by all operations on stored sessions.
 
-use super::recent_reads::RecentReads;
-use super::transaction_draft::{ActiveSession, SessionDraft, TransactionDraft};
-use crate::arrival::Arrival;
-use crate::call::ServiceCall;
-use crate::caller::Access;
-use crate::consistency::ReadConsistency;
-use crate::error::{Kind, Problem, RejectionCause, problems};
-use crate::service::Service;
+use crate::recent_reads::RecentReads;
+use crate::store::Store;
+use crate::transaction_draft::{ActiveSession, SessionDraft, TransactionDraft};
 use curfew_crypto::tokens::hash_session_key;
 use curfew_model::command::{Command, RequestedLifetime};
 use curfew_model::domain::{SESSION_KEY_MAX_BYTES, Session, StoredLifetime, Timestamp, TokenHash};
+use curfew_service::arrival::Arrival;
+use curfew_service::call::ServiceCall;
+use curfew_service::caller::Access;
+use curfew_service::consistency::ReadConsistency;
+use curfew_service::error::{Kind, Problem, RejectionCause, problems};
+use curfew_service::service::Service;
 use curfew_state::{SessionData, database_variant};
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -19,14 +20,15 @@ use std::sync::Arc;
 #[derive(Clone, Copy)]
 pub struct StoredSessions<'a> {
     pub call: ServiceCall<'a>,
+    pub(crate) store: &'a Store,
     /// The connection's recent reads, if they can be used to detect late saves.
     pub recent_reads: Option<&'a RefCell<RecentReads>>,
     /// The selected Redis database.
     pub database: u16,
     /// Overrides the caller's application during an import.
-    pub(super) import_application: Option<&'a str>,
+    pub(crate) import_application: Option<&'a str>,
     /// The pending writes of the current transaction, if any.
-    pub(super) draft: Option<&'a RefCell<TransactionDraft>>,
+    pub(crate) draft: Option<&'a RefCell<TransactionDraft>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,30 +42,30 @@ pub enum Lifetime {
     Keep,
 }
 
-impl<'a> ServiceCall<'a> {
-    pub fn stored_sessions(
-        self,
+impl<'a> StoredSessions<'a> {
+    pub fn new(
+        call: ServiceCall<'a>,
+        store: &'a Store,
         recent_reads: Option<&'a RefCell<RecentReads>>,
-    ) -> StoredSessions<'a> {
-        StoredSessions {
-            call: self.without_idempotency(),
+    ) -> Self {
+        Self {
+            call: call.without_idempotency(),
+            store,
             recent_reads,
             database: 0,
             import_application: None,
             draft: None,
         }
     }
-}
 
-impl<'a> StoredSessions<'a> {
     /// Returns the application that owns new sessions.
-    pub(super) fn application(self) -> &'a str {
+    pub(crate) fn application(self) -> &'a str {
         self.import_application
             .unwrap_or(self.call.caller.application())
     }
 
     /// Validates a key and returns the hash that the selected database stores it under.
-    pub(super) fn token(self, key: &[u8]) -> Result<TokenHash, Problem> {
+    pub(crate) fn token(self, key: &[u8]) -> Result<TokenHash, Problem> {
         let hash = hash_key(key)?;
         let token = (self.call.state()).token_in_database(hash, self.application(), self.database);
         let is_taken = |draft: &RefCell<TransactionDraft>| {
@@ -77,7 +79,7 @@ impl<'a> StoredSessions<'a> {
     }
 
     /// Runs `operation` again if this node's state was outdated about where its key is stored.
-    pub(super) async fn retry_if_moved<T>(
+    pub(crate) async fn retry_if_moved<T>(
         self,
         operation: impl AsyncFn() -> Result<T, Problem>,
     ) -> Result<T, Problem> {
@@ -95,7 +97,7 @@ impl<'a> StoredSessions<'a> {
 
     /// Waits until this node has applied every acknowledged write. Transactions do this only once,
     /// at the start.
-    pub(super) async fn catch_up(self) -> Result<(), Problem> {
+    pub(crate) async fn catch_up(self) -> Result<(), Problem> {
         if self.draft.is_none() {
             ReadConsistency::Strict.ensure_readable(self.call).await?;
         }
@@ -103,7 +105,7 @@ impl<'a> StoredSessions<'a> {
     }
 
     /// Proposes a command whose outcome is a number.
-    pub(super) async fn write(self, command: Command) -> Result<u64, Problem> {
+    pub(crate) async fn write(self, command: Command) -> Result<u64, Problem> {
         self.call.catch_up_if_stale().await?;
         let applied = self.call.write(command, None).await?;
         applied
@@ -113,7 +115,7 @@ impl<'a> StoredSessions<'a> {
 
     /// Proposes a command that a read depends on. Time spent waiting does not count against its
     /// deadline, and it is safe to retry even if the outcome is unknown.
-    pub(super) async fn write_before_read(self, command: Command) -> Result<(), Problem> {
+    pub(crate) async fn write_before_read(self, command: Command) -> Result<(), Problem> {
         let write = self.with_fresh_deadline(async |store| store.call.write(command, None).await);
         // Box this rare path to keep the future of every read small.
         match Box::pin(write).await {
@@ -127,7 +129,7 @@ impl<'a> StoredSessions<'a> {
 
     /// Runs `operation` as if the request had just arrived. Use this only for writes that cannot
     /// overwrite newer application data.
-    pub(super) async fn with_fresh_deadline<T>(
+    pub(crate) async fn with_fresh_deadline<T>(
         self,
         operation: impl AsyncFnOnce(StoredSessions<'_>) -> T,
     ) -> T {
@@ -140,7 +142,7 @@ impl<'a> StoredSessions<'a> {
     }
 
     /// Looks up a key's active session in this node's state.
-    pub(super) fn find_active(self, token: &TokenHash) -> Result<Option<ActiveSession>, Problem> {
+    pub(crate) fn find_active(self, token: &TokenHash) -> Result<Option<ActiveSession>, Problem> {
         let now = self.call.now();
         let state = self.call.state();
         let Some(session) = state.active_session_by_token(token, now) else {
@@ -168,7 +170,7 @@ impl<'a> StoredSessions<'a> {
     }
 
     /// Runs `operation` on the transaction's entry for a key. Returns `None` outside a transaction.
-    pub(super) fn with_draft_entry<T>(
+    pub(crate) fn with_draft_entry<T>(
         self,
         token: TokenHash,
         operation: impl FnOnce(&mut SessionDraft) -> T,
@@ -185,7 +187,7 @@ impl<'a> StoredSessions<'a> {
 
     /// Resets the session's idle timeout. If the use cannot be recorded, the session expires
     /// earlier.
-    pub(super) async fn touch(self, session: &Arc<Session>) {
+    pub(crate) async fn touch(self, session: &Arc<Session>) {
         let _ = self
             .call
             .service
@@ -194,7 +196,7 @@ impl<'a> StoredSessions<'a> {
             .await;
     }
 
-    pub(super) fn lifetime(
+    pub(crate) fn lifetime(
         self,
         current: &ActiveSession,
         requested_ms: Option<u64>,
@@ -203,7 +205,7 @@ impl<'a> StoredSessions<'a> {
         self.call.state().stored_lifetime(requested_ms, has_user)
     }
 
-    pub(super) fn resolve_lifetime(self, lifetime: Lifetime) -> RequestedLifetime {
+    pub(crate) fn resolve_lifetime(self, lifetime: Lifetime) -> RequestedLifetime {
         match lifetime {
             Lifetime::Keep => RequestedLifetime::Keep,
             Lifetime::Policy => RequestedLifetime::Unspecified,
@@ -215,19 +217,18 @@ impl<'a> StoredSessions<'a> {
     }
 }
 
-impl Service {
-    /// Returns `None` if this node lacks the secret that encrypts the key.
-    pub(super) fn decrypt_session_key(
-        &self,
-        session: &Session,
-        data: &SessionData,
-    ) -> Option<Vec<u8>> {
-        self.secrets
-            .unseal_key(&session.token.0, data.name.as_ref()?)
-    }
+/// Returns `None` if this node lacks the secret that encrypts the key.
+pub(crate) fn decrypt_session_key(
+    service: &Service,
+    session: &Session,
+    data: &SessionData,
+) -> Option<Vec<u8>> {
+    service
+        .secrets
+        .unseal_key(&session.token.0, data.name.as_ref()?)
 }
 
-pub(super) fn wrong_application_error() -> Problem {
+pub(crate) fn wrong_application_error() -> Problem {
     Problem::new(
         Kind::InsufficientScope,
         "the key belongs to another application; give each application its own key prefix",
@@ -245,7 +246,7 @@ fn hash_key(key: &[u8]) -> Result<TokenHash, Problem> {
 }
 
 /// If `key` is named like a framework's session lock, returns the key of that session.
-pub(super) fn locked_key(key: &[u8]) -> Option<&[u8]> {
+pub(crate) fn locked_key(key: &[u8]) -> Option<&[u8]> {
     [b"_LOCK", b":lock", b".lock"]
         .into_iter()
         .find_map(|suffix| key.strip_suffix(suffix))

@@ -1,19 +1,21 @@
 //! Lists, counts, and revokes all of an application's stored sessions.
 
-use super::handle::StoredSessions;
-use super::key_conversion::missing_secret_error;
-use crate::actors::AuditKind;
-use crate::audit::redact_credential;
-use crate::caller::Access;
-use crate::error::{Kind, Problem};
-use crate::fairness::{LISTING_BYTES, wait_for_bytes};
-use crate::scope::ApiScope;
-use crate::write::partial_write_error;
+use crate::handle::StoredSessions;
+use crate::handle::decrypt_session_key;
+use crate::key_conversion::decrypt_non_session_key;
+use crate::key_conversion::missing_secret_error;
 use curfew_consensus::propose::NotApplied;
 use curfew_model::command::{
     Command, LISTED_SESSIONS_MAX, NonSessionChange, Selector, StoredWrite, Transaction,
 };
 use curfew_model::domain::{LogIndex, Session};
+use curfew_service::actors::AuditKind;
+use curfew_service::audit::redact_credential;
+use curfew_service::caller::Access;
+use curfew_service::error::{Kind, Problem};
+use curfew_service::fairness::{LISTING_BYTES, wait_for_bytes};
+use curfew_service::scope::ApiScope;
+use curfew_service::write::partial_write_error;
 use curfew_state::{NonSessionValue, SessionData};
 use curfew_values::StoredHash;
 use std::collections::BTreeMap;
@@ -21,7 +23,7 @@ use std::sync::Arc;
 
 /// Cursors at or above this value refer to non-session keys. JavaScript can still represent them
 /// exactly.
-pub(super) const NON_SESSION_CURSOR_BASE: u64 = 1 << 52;
+pub(crate) const NON_SESSION_CURSOR_BASE: u64 = 1 << 52;
 
 pub struct ListedKey {
     pub key: Vec<u8>,
@@ -46,7 +48,7 @@ impl StoredSessions<'_> {
         let (page, next) = self.session_page(cursor, count, Some(self.database));
         let keys =
             page.iter().map(|(session, data)| {
-                let key = self.call.service.decrypt_session_key(session, data);
+                let key = decrypt_session_key(self.call.service, session, data);
                 let is_hash = StoredHash::has_signature(&data.data.0);
                 key.map(|key| ListedKey { key, is_hash }).ok_or_else(|| {
                 Problem::new(Kind::ClusterSecretMissing, format!(
@@ -72,10 +74,7 @@ impl StoredSessions<'_> {
         let (mut page, next) = self.non_session_page(from, count);
         page.retain(|value| value.database == self.database);
         let keys = page.iter().map(|value| {
-            let key = self
-                .call
-                .service
-                .decrypt_non_session_key(value)
+            let key = decrypt_non_session_key(self.call.service, value)
                 .ok_or_else(missing_secret_error)?;
             let is_hash = StoredHash::has_signature(&value.content.value.0);
             Ok(ListedKey { key, is_hash })
@@ -84,7 +83,7 @@ impl StoredSessions<'_> {
         Ok((keys, next.map_or(0, |next| NON_SESSION_CURSOR_BASE + next)))
     }
 
-    pub(super) fn has_non_session_values(self) -> bool {
+    pub(crate) fn has_non_session_values(self) -> bool {
         self.call
             .state()
             .non_session_counts(self.application())
@@ -92,7 +91,7 @@ impl StoredSessions<'_> {
             > 0
     }
 
-    pub(super) fn non_session_page(
+    pub(crate) fn non_session_page(
         self,
         from: u64,
         count: usize,
@@ -200,7 +199,7 @@ impl StoredSessions<'_> {
     ) -> Result<(), Problem> {
         let may_delete = |value: &NonSessionValue| {
             self.call.caller.scopes.contains(ApiScope::AdminWrite)
-                || (self.call.service.decrypt_non_session_key(value))
+                || (decrypt_non_session_key(self.call.service, value))
                     .is_some_and(|key| !self.is_non_session_key(&key))
         };
         let mut next = self.has_non_session_values().then_some(0);

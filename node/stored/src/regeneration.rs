@@ -1,49 +1,49 @@
 //! Follows a login to a new key, on its own connection or through `actors/closed_keys`.
 
-use super::handle::StoredSessions;
-use super::transaction_draft::ActiveSession;
-use crate::actors::closed_keys::{Continuation, Found, RECONNECT_MAX_MS, Read, SAME_LOGIN_MAX_MS};
-use crate::error::Problem;
+use crate::closed_keys::{Continuation, Found, RECONNECT_MAX_MS, Read, SAME_LOGIN_MAX_MS};
+use crate::handle::StoredSessions;
+use crate::transaction_draft::ActiveSession;
 use curfew_model::command::{CloseKind, ClosedKey, Command, MovedLogin, Selector};
 use curfew_model::domain::{SessionStatus, SessionWriter, TokenHash};
+use curfew_service::error::Problem;
 use curfew_state::REQUEST_DURATION_MAX_MS;
 use curfew_values::{Writer, is_copy, move_stamp};
 
 impl StoredSessions<'_> {
     /// Records that the application's client picks a node for each connection.
     pub fn record_roaming(self) {
-        (self.call.service.actors.closed_keys()).add_roaming(self.application());
+        self.store.closed_keys.add_roaming(self.application());
     }
 
-    pub(super) fn last_read(self, token: &TokenHash) -> Option<Read> {
+    pub(crate) fn last_read(self, token: &TokenHash) -> Option<Read> {
         self.recent_reads?.borrow().get(token)
     }
 
     /// Records that the connection has saved, renewed, or deleted the key that it read.
-    pub(super) fn close_read(self, token: &TokenHash, found: Found) {
+    pub(crate) fn close_read(self, token: &TokenHash, found: Found) {
         if let Some(reads) = self.recent_reads {
             reads.borrow_mut().close(|key| key == token, found);
         }
     }
 
     /// Records that the connection's request has saved its session, whichever key it had read.
-    pub(super) fn close_all_reads(self) {
+    pub(crate) fn close_all_reads(self) {
         if let Some(reads) = self.recent_reads {
             reads.borrow_mut().close(|_| true, Found::ClosedLogin);
         }
     }
 
     /// Records that the connection has saved or deleted the key that it read.
-    pub(super) fn record_close(self, read: Option<Read>) {
+    pub(crate) fn record_close(self, read: Option<Read>) {
         if read.is_some_and(|read| read.found != Found::Nothing && read.found != Found::Anonymous) {
             let service = self.call.service;
-            *service.login_closed_at.lock() = Some(service.clock.boot());
+            *self.store.login_closed_at.lock() = Some(service.clock.boot());
         }
     }
 
     /// Remembers if this key's login has ended, which shows that its browser didn't get a new key.
     /// Returns whether the other nodes need to know that.
-    pub(super) fn note_returning_browser(self, token: &TokenHash) -> bool {
+    pub(crate) fn note_returning_browser(self, token: &TokenHash) -> bool {
         let (service, now) = (self.call.service, self.call.now());
         let state = self.call.state();
         let Some(login) = (state.last_login(token, self.application()))
@@ -56,23 +56,25 @@ impl StoredSessions<'_> {
         if let Some(reads) = (self.recent_reads).filter(|_| is_php) {
             reads.borrow_mut().ended_login = Some(login.clone());
         }
-        (service.actors.closed_keys()).awaits_read(login.rev, service.clock.boot())
+        self.store
+            .closed_keys
+            .awaits_read(login.rev, service.clock.boot())
     }
 
     /// Whether a login may be between its old key and its new one.
-    pub(super) fn may_be_regenerating(self) -> bool {
+    pub(crate) fn may_be_regenerating(self) -> bool {
         let service = self.call.service;
-        let closed_at = *service.login_closed_at.lock();
+        let closed_at = *self.store.login_closed_at.lock();
         closed_at.is_some_and(|at| service.clock.boot().ms_since(at) <= RECONNECT_MAX_MS)
     }
 
     /// Announces a save that needed no write. PHP normally just renews an unchanged session, so it
     /// may be regenerating the ID.
-    pub(super) async fn announce_unchanged_save(self, current: &ActiveSession, value: &[u8]) {
+    pub(crate) async fn announce_unchanged_save(self, current: &ActiveSession, value: &[u8]) {
         if let Some(key) = ClosedKey::for_session(&current.session, value, false) {
             let service = self.call.service;
             let may_roam = key.user_id.is_some()
-                && service.actors.closed_keys().is_roaming(self.application())
+                && self.store.closed_keys.is_roaming(self.application())
                 && service.cluster.has_other_members() != Some(false);
             self.announce_close(key, may_roam).await;
         }
@@ -80,7 +82,7 @@ impl StoredSessions<'_> {
 
     /// Handles a save or a deletion by a request that found its browser's login ended. That is all that
     /// a logout does while a slow request of the same browser moves the login to a new key.
-    pub(super) async fn leave_ended_login(self, is_deleted: bool) -> Result<(), Problem> {
+    pub(crate) async fn leave_ended_login(self, is_deleted: bool) -> Result<(), Problem> {
         let reads = self.recent_reads.filter(|_| self.draft.is_none());
         let Some(login) = reads.and_then(|reads| reads.borrow_mut().ended_login.take()) else {
             return Ok(());
@@ -105,10 +107,10 @@ impl StoredSessions<'_> {
 
     /// Handles the deletion of a key that this connection found empty. That is how a browser's first
     /// request logs in, and how a request regenerates its ID again.
-    pub(super) async fn deleted_empty_key(self, token: &TokenHash, read: Read) {
+    pub(crate) async fn deleted_empty_key(self, token: &TokenHash, read: Read) {
         let (service, application) = (self.call.service, self.application());
         let is_new = self.call.state().last_login(token, application).is_none();
-        let may_carry = is_new && (service.actors.closed_keys()).follows_login(application, read);
+        let may_carry = is_new && self.store.closed_keys.follows_login(application, read);
         let page = ClosedKey {
             application: application.to_owned(),
             user_id: None,
@@ -124,7 +126,7 @@ impl StoredSessions<'_> {
     }
 
     /// Announces a deletion by a request that doesn't know that the login which it read has ended.
-    pub(super) async fn deleted_ended_login(self, read: Read) {
+    pub(crate) async fn deleted_ended_login(self, read: Read) {
         let now = self.call.now();
         let login = {
             let state = self.call.state();
@@ -148,7 +150,10 @@ impl StoredSessions<'_> {
         match self.draft {
             Some(_) => {}
             None if has_max_age || is_needed_elsewhere => Box::pin(self.announce(key)).await,
-            None => (service.actors.closed_keys()).push_local(&key, service.clock.boot()),
+            None => self
+                .store
+                .closed_keys
+                .push_local(&key, service.clock.boot()),
         }
     }
 
@@ -171,7 +176,7 @@ impl StoredSessions<'_> {
     }
 
     /// Returns the login of this user that the request has read under another key, if there is one.
-    pub(super) fn moved_login(
+    pub(crate) fn moved_login(
         self,
         token: &TokenHash,
         (user_id, writer): (&str, Writer),
@@ -206,7 +211,7 @@ impl StoredSessions<'_> {
                 closed_at: 0,
             });
         }
-        let closed = self.call.service.actors.closed_keys();
+        let closed = &self.store.closed_keys;
         let is_stamped = is_php && move_stamp(value).is_some();
         let (owner, opened) = ((self.application(), user_id), self.opened(token));
         (closed.take_move(owner, opened, is_stamped, is_copy))
@@ -214,7 +219,7 @@ impl StoredSessions<'_> {
     }
 
     /// Returns the login that is moving to this key, if its maximum age must move with it.
-    pub(super) fn regenerated_login(
+    pub(crate) fn regenerated_login(
         self,
         token: &TokenHash,
         user_id: &str,
@@ -232,7 +237,7 @@ impl StoredSessions<'_> {
             let data = self.call.state().session_data(rev);
             data.is_some_and(|data| *data.data.0 == *value)
         };
-        let closed = self.call.service.actors.closed_keys();
+        let closed = &self.store.closed_keys;
         closed.find_login(self.application(), user_id, opened, has_same_value)
     }
 }

@@ -64,7 +64,7 @@ impl ClosedKeys {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::actors::closed_keys::history::Found;
+    use crate::closed_keys::history::Found;
     use curfew_model::command::ClosedKey;
     use curfew_platform::clock::Clock;
 

@@ -1,11 +1,11 @@
 //! Tracks a transaction's reads and pending writes.
 
-use crate::error::Problem;
 use bytes::Bytes;
 use curfew_model::command::{NonSessionWrite, RequestedLifetime, StoredVersion};
 use curfew_model::domain::{
     ImportOrigin, LogIndex, NonSessionContent, ProviderLink, Session, Timestamp, TokenHash,
 };
+use curfew_service::error::Problem;
 use curfew_state::{NonSessionValue, SessionData};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,21 +24,21 @@ pub struct StoredValue {
 }
 
 #[derive(Clone)]
-pub(super) struct ActiveSession {
-    pub(super) session: Arc<Session>,
-    pub(super) version: StoredVersion,
+pub(crate) struct ActiveSession {
+    pub(crate) session: Arc<Session>,
+    pub(crate) version: StoredVersion,
     /// `None` for a session without data.
-    pub(super) value: Option<StoredValue>,
+    pub(crate) value: Option<StoredValue>,
     /// See [`SessionData::ttl_ms`].
-    pub(super) requested_ttl_ms: Option<u64>,
+    pub(crate) requested_ttl_ms: Option<u64>,
     /// See [`SessionData::is_imported`].
-    pub(super) is_imported: bool,
+    pub(crate) is_imported: bool,
     /// See [`SessionData::origin`].
-    pub(super) origin: Option<ImportOrigin>,
+    pub(crate) origin: Option<ImportOrigin>,
 }
 
 impl ActiveSession {
-    pub(super) fn new(session: Arc<Session>, data: Option<SessionData>, now: Timestamp) -> Self {
+    pub(crate) fn new(session: Arc<Session>, data: Option<SessionData>, now: Timestamp) -> Self {
         let requested_ttl_ms = data.as_ref().and_then(|data| data.ttl_ms);
         let expires_at = session.expires_at;
         Self {
@@ -56,7 +56,7 @@ impl ActiveSession {
         }
     }
 
-    pub(super) fn has_value(&self, value: &[u8]) -> bool {
+    pub(crate) fn has_value(&self, value: &[u8]) -> bool {
         self.value
             .as_ref()
             .is_some_and(|stored| stored.value == value)
@@ -65,64 +65,64 @@ impl ActiveSession {
 
 /// A transaction's keys, in order of first use, and its pending writes.
 #[derive(Default)]
-pub(super) struct TransactionDraft {
-    pub(super) keys: Vec<SessionDraft>,
-    pub(super) non_session_keys: Vec<NonSessionDraft>,
+pub(crate) struct TransactionDraft {
+    pub(crate) keys: Vec<SessionDraft>,
+    pub(crate) non_session_keys: Vec<NonSessionDraft>,
     /// The first database in which the transaction used each key.
-    pub(super) databases: BTreeMap<TokenHash, u16>,
-    pub(super) non_session_writes: Vec<NonSessionWrite>,
+    pub(crate) databases: BTreeMap<TokenHash, u16>,
+    pub(crate) non_session_writes: Vec<NonSessionWrite>,
     /// Set if the transaction cannot fit in one log entry, in which case nothing is written.
-    pub(super) rejection: Option<Problem>,
+    pub(crate) rejection: Option<Problem>,
     /// Whether a transaction that only renews keys succeeds even if the disk is full.
-    pub(super) may_skip_renewal: bool,
+    pub(crate) may_skip_renewal: bool,
 }
 
-pub(super) struct SessionDraft {
-    pub(super) token: TokenHash,
+pub(crate) struct SessionDraft {
+    pub(crate) token: TokenHash,
     /// The session under the key when the transaction first used it.
-    pub(super) original: Option<ActiveSession>,
+    pub(crate) original: Option<ActiveSession>,
     /// Whether the transaction revokes `original`.
-    pub(super) is_removed: bool,
+    pub(crate) is_removed: bool,
     /// Whether a record replaces `original`. That write removes the session if it succeeds.
-    pub(super) is_converted: bool,
-    pub(super) pending: Option<PendingValue>,
-    pub(super) lifetime: RequestedLifetime,
+    pub(crate) is_converted: bool,
+    pub(crate) pending: Option<PendingValue>,
+    pub(crate) lifetime: RequestedLifetime,
     first_used_at: Timestamp,
 }
 
-pub(super) struct NonSessionDraft {
-    pub(super) slot: TokenHash,
+pub(crate) struct NonSessionDraft {
+    pub(crate) slot: TokenHash,
     /// The value's version when the transaction first used the key.
-    pub(super) original_version: Option<StoredVersion>,
+    pub(crate) original_version: Option<StoredVersion>,
     /// The content with pending writes applied.
-    pub(super) content: Option<NonSessionContent>,
+    pub(crate) content: Option<NonSessionContent>,
 }
 
-pub(super) struct PendingValue {
-    pub(super) key: Vec<u8>,
-    pub(super) value: Bytes,
-    pub(super) database: u16,
-    pub(super) renamed_from: Option<RenamedSession>,
+pub(crate) struct PendingValue {
+    pub(crate) key: Vec<u8>,
+    pub(crate) value: Bytes,
+    pub(crate) database: u16,
+    pub(crate) renamed_from: Option<RenamedSession>,
 }
 
 /// The state that a renamed session carries over from its old key.
 #[derive(Default)]
-pub(super) struct RenamedSession {
-    pub(super) user_id: Option<String>,
-    pub(super) is_provisional: bool,
-    pub(super) link: Option<ProviderLink>,
+pub(crate) struct RenamedSession {
+    pub(crate) user_id: Option<String>,
+    pub(crate) is_provisional: bool,
+    pub(crate) link: Option<ProviderLink>,
     /// The start index of the old session, if it has a maximum age.
-    pub(super) continues: Option<LogIndex>,
+    pub(crate) continues: Option<LogIndex>,
 }
 
 impl TransactionDraft {
-    pub(super) fn first_key(&self) -> Option<TokenHash> {
+    pub(crate) fn first_key(&self) -> Option<TokenHash> {
         let session = self.keys.first().map(|key| key.token);
         session.or(self.non_session_keys.first().map(|key| key.slot))
     }
 
     /// Returns the entry for a session key, calling `load` on first use.
-    pub(super) fn session_entry(
+    pub(crate) fn session_entry(
         &mut self,
         token: TokenHash,
         first_used_at: Timestamp,
@@ -144,7 +144,7 @@ impl TransactionDraft {
     }
 
     /// Returns the entry for a non-session key, calling `load` on first use.
-    pub(super) fn non_session_entry(
+    pub(crate) fn non_session_entry(
         &mut self,
         slot: TokenHash,
         load: impl FnOnce() -> Result<Option<Arc<NonSessionValue>>, Problem>,
@@ -166,13 +166,13 @@ impl TransactionDraft {
     }
 
     /// Returns whether a non-session key has a value, or `None` if the transaction hasn't used it.
-    pub(super) fn has_non_session_value(&self, slot: TokenHash) -> Option<bool> {
+    pub(crate) fn has_non_session_value(&self, slot: TokenHash) -> Option<bool> {
         let key = self.non_session_keys.iter().find(|key| key.slot == slot)?;
         Some(key.content.is_some())
     }
 
     /// Queues a write to a non-session key, which the transaction must already have read.
-    pub(super) fn write_non_session(
+    pub(crate) fn write_non_session(
         &mut self,
         slot: TokenHash,
         content: Option<NonSessionContent>,
@@ -196,7 +196,7 @@ impl TransactionDraft {
     }
 
     /// Rejects the whole transaction.
-    pub(super) fn reject(&mut self, reason: String) -> Problem {
+    pub(crate) fn reject(&mut self, reason: String) -> Problem {
         self.rejection
             .insert(Problem::invalid_field(format!(
                 "{reason}; no changes were made"
@@ -207,16 +207,16 @@ impl TransactionDraft {
 
 impl SessionDraft {
     /// Returns the original session, unless the transaction has removed it.
-    pub(super) fn retained_session(&self) -> Option<&ActiveSession> {
+    pub(crate) fn retained_session(&self) -> Option<&ActiveSession> {
         self.original.as_ref().filter(|_| !self.is_removed)
     }
 
-    pub(super) fn has_session(&self) -> bool {
+    pub(crate) fn has_session(&self) -> bool {
         self.pending.is_some() || self.retained_session().is_some()
     }
 
     /// Returns the value with pending writes applied.
-    pub(super) fn value(&self) -> Option<StoredValue> {
+    pub(crate) fn value(&self) -> Option<StoredValue> {
         let original = self
             .retained_session()
             .and_then(|active| active.value.as_ref());
@@ -237,14 +237,14 @@ impl SessionDraft {
         })
     }
 
-    pub(super) fn renew(&mut self, lifetime: RequestedLifetime) {
+    pub(crate) fn renew(&mut self, lifetime: RequestedLifetime) {
         if lifetime != RequestedLifetime::Keep {
             self.lifetime = lifetime;
         }
     }
 
     /// Returns whether the key had a session.
-    pub(super) fn remove(&mut self) -> bool {
+    pub(crate) fn remove(&mut self) -> bool {
         let had_session = self.has_session();
         self.is_removed = self.original.is_some();
         self.pending = None;

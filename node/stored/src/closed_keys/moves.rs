@@ -260,7 +260,7 @@ fn earlier_links(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::actors::closed_keys::history::Found;
+    use crate::closed_keys::history::Found;
     use curfew_model::command::ClosedKey;
 
     #[derive(Clone, Copy)]

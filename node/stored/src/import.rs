@@ -2,14 +2,12 @@
 //! overwrites what an application has written to Curfew, and never restores a session that has
 //! ended in Curfew.
 
-use super::handle::StoredSessions;
-use super::list::NON_SESSION_CURSOR_BASE;
-use super::non_session::NonSessionKey;
-use super::transaction_draft::ActiveSession;
-use crate::audit::redact_credential;
-use crate::call::ServiceCall;
-use crate::error::{Kind, Problem};
-use crate::scope::ApiScope;
+use crate::handle::StoredSessions;
+use crate::handle::decrypt_session_key;
+use crate::key_conversion::decrypt_non_session_key;
+use crate::list::NON_SESSION_CURSOR_BASE;
+use crate::non_session::NonSessionKey;
+use crate::transaction_draft::ActiveSession;
 use curfew_crypto::tokens::hash_session_key;
 use curfew_model::command::{
     Command, NonSessionChange, OpenImport, PutCondition, RemoveCondition, RequestedLifetime,
@@ -17,6 +15,9 @@ use curfew_model::command::{
 use curfew_model::domain::{
     Blob, ImportOrigin, LogIndex, RevocationScope, Timestamp, TokenHash, non_session_slot,
 };
+use curfew_service::audit::redact_credential;
+use curfew_service::error::{Kind, Problem};
+use curfew_service::scope::ApiScope;
 use curfew_values::ParseStatus;
 use futures::{StreamExt as _, stream};
 use std::collections::HashSet;
@@ -80,10 +81,10 @@ struct RevokedUsers {
     users: HashSet<String>,
 }
 
-impl<'a> ServiceCall<'a> {
+impl<'a> StoredSessions<'a> {
     /// Imports `sessions` and revokes the previously imported sessions in `removed`. Returns each
     /// import's outcome and the number revoked.
-    pub async fn import(
+    pub async fn import_batch(
         self,
         run: &'a ImportRun,
         sessions: &[ImportedValue],
@@ -91,15 +92,15 @@ impl<'a> ServiceCall<'a> {
     ) -> Result<(Vec<Result<ImportOutcome, Problem>>, u64), Problem> {
         let application = run.application.as_str();
         let read_after = run.read_after;
-        self.audit.set_target(
+        self.call.audit.set_target(
             Some(format!("application {}", redact_credential(application))),
             None,
         );
-        self.caller.require_scope(ApiScope::AdminWrite)?;
+        self.call.caller.require_scope(ApiScope::AdminWrite)?;
         let store = StoredSessions {
             import_application: Some(application),
             database: run.database,
-            ..self.stored_sessions(None)
+            ..self
         };
         store.open_import(run).await?;
         let revoked = store.users_revoked_after(read_after).await?;
@@ -122,7 +123,7 @@ impl<'a> ServiceCall<'a> {
         }
         if !removed.is_empty() {
             // Another node may have just imported one of these keys (G10).
-            self.catch_up().await?;
+            self.call.catch_up().await?;
         }
         let mut removed_count = 0;
         for token in removed {
@@ -139,13 +140,13 @@ impl<'a> ServiceCall<'a> {
         source: &str,
         from: LogIndex,
     ) -> Result<ImportedKeys, Problem> {
-        self.caller.require_scope(ApiScope::AdminWrite)?;
-        self.catch_up().await?;
+        self.call.caller.require_scope(ApiScope::AdminWrite)?;
+        self.call.catch_up().await?;
         let source = source_hash(source);
-        let now = self.now();
+        let now = self.call.now();
         let store = StoredSessions {
             import_application: Some(application),
-            ..self.stored_sessions(None)
+            ..self
         };
         if let Some(from) = from.checked_sub(NON_SESSION_CURSOR_BASE) {
             let (page, next) = store.non_session_page(from, PAGE_KEYS_MAX);
@@ -157,13 +158,18 @@ impl<'a> ServiceCall<'a> {
             });
             return Ok(ImportedKeys {
                 tokens: imported
-                    .map(|value| key_hash(self.service.decrypt_non_session_key(value), value.token))
+                    .map(|value| {
+                        key_hash(
+                            decrypt_non_session_key(self.call.service, value),
+                            value.token,
+                        )
+                    })
                     .collect(),
                 other_source_count: 0,
                 next: next.map(|next| NON_SESSION_CURSOR_BASE + next),
             });
         }
-        let (page, next) = self.state().stored_sessions_page(
+        let (page, next) = self.call.state().stored_sessions_page(
             |session| session.client_id == application,
             now,
             from,
@@ -185,7 +191,7 @@ impl<'a> ServiceCall<'a> {
                 // The session was renewed in Curfew but has expired in the source.
                 Some(origin) if origin.expires_at.is_some_and(|at| at <= now) => {}
                 Some(_) => {
-                    let key = self.service.decrypt_session_key(session, data);
+                    let key = decrypt_session_key(self.call.service, session, data);
                     keys.tokens.push(key_hash(key, session.token));
                 }
                 None => keys.other_source_count += 1,

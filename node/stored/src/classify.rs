@@ -1,0 +1,61 @@
+//! Decides whether a value is stored as a session or under a non-session key.
+
+use crate::handle::StoredSessions;
+use crate::non_session::NonSessionKey;
+use curfew_model::command::RequestedLifetime;
+use curfew_model::domain::TokenHash;
+use curfew_service::error::Problem;
+use curfew_values::is_credential_key;
+
+impl StoredSessions<'_> {
+    /// Returns the non-session key to write, unless the value is to be stored as a session.
+    pub(crate) async fn non_session_target<'k>(
+        self,
+        key: &'k [u8],
+        value: &[u8],
+        lifetime: RequestedLifetime,
+    ) -> Result<Option<NonSessionKey<'k>>, Problem> {
+        let current = self.resolve_non_session_key(key).await?;
+        let reader = self.reader();
+        if current.is_some() && reader.is_non_session_key(key) {
+            return Ok(current);
+        }
+        if lifetime.ms().is_some() || is_credential_key(key) {
+            return Ok(None);
+        }
+        let token = self.token(key)?;
+        let is_session = self
+            .call
+            .state()
+            .last_login(&token, self.application())
+            .is_some()
+            || current.is_none() && self.has_ttl(&token, lifetime)?;
+        let is_record = !is_session
+            && reader.is_record(
+                reader.patterns(),
+                key,
+                &reader.read(key, value, false).await?,
+            );
+        is_record.then(|| self.non_session_key(key)).transpose()
+    }
+
+    /// Whether the key's session will have a TTL after a write with this lifetime.
+    pub(crate) fn has_ttl(
+        self,
+        token: &TokenHash,
+        lifetime: RequestedLifetime,
+    ) -> Result<bool, Problem> {
+        if lifetime != RequestedLifetime::Keep {
+            return Ok(lifetime.ms().is_some());
+        }
+        let pending = self.draft.and_then(|draft| {
+            let draft = draft.try_borrow().ok()?;
+            Some(draft.keys.iter().find(|key| key.token == *token)?.value())
+        });
+        let stored = match pending {
+            Some(stored) => stored,
+            None => self.find_active(token)?.and_then(|active| active.value),
+        };
+        Ok(stored.is_some_and(|stored| stored.ttl_ms.is_some()))
+    }
+}

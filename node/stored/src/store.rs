@@ -1,0 +1,74 @@
+//! What a node keeps in memory for all of its stored sessions.
+
+use crate::closed_keys::ClosedKeys;
+use crate::{key_conversion, value_reader};
+use curfew_model::command::Event;
+use curfew_model::domain::{NonSessionPatterns, Session, TokenHash};
+use curfew_platform::clock::BootTime;
+use curfew_service::error::Problem;
+use curfew_service::service::{ConversionCounts, Service, StoredValues};
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
+
+#[derive(Default)]
+pub struct Store {
+    pub(crate) closed_keys: ClosedKeys,
+    pub(crate) key_locks: KeyLocks,
+    /// When a client of this node last saved or deleted a login that it had read.
+    pub(crate) login_closed_at: Mutex<Option<BootTime>>,
+    /// The (application, setting) pairs for which a capped lifetime has already been logged.
+    pub(crate) logged_lifetime_caps: Mutex<BTreeSet<(String, &'static str)>>,
+}
+
+impl Store {
+    /// Remembers what an entry has shown about a PHP request that may be changing its key.
+    pub fn on_key_event(&self, event: &Event, now: BootTime) {
+        let closed = &self.closed_keys;
+        match event {
+            Event::KeyClosed(index, key) => closed.push(*index, key, now),
+            Event::KeyRead(index, rev) => closed.record_read(*index, *rev, now),
+            Event::KeyMoved(moved) => closed.record_move(*moved),
+            _ => {}
+        }
+    }
+}
+
+impl StoredValues for Store {
+    fn has_other_login(
+        &self,
+        service: &Service,
+        session: &Session,
+        value: &[u8],
+    ) -> Result<bool, Problem> {
+        value_reader::has_other_login(service, session, value)
+    }
+
+    fn count_conversions(
+        &self,
+        service: &Service,
+        application: &str,
+        patterns: &NonSessionPatterns,
+    ) -> Result<ConversionCounts, Problem> {
+        key_conversion::count_conversions(service, application, patterns)
+    }
+}
+
+/// A fixed set of locks, selected by a key's hash. They only reduce conflicts between transactions,
+/// so no guarantee depends on them.
+pub(crate) struct KeyLocks(Box<[tokio::sync::Mutex<()>]>);
+
+impl KeyLocks {
+    pub(crate) async fn lock(
+        &self,
+        TokenHash([high, low, ..]): TokenHash,
+    ) -> tokio::sync::MutexGuard<'_, ()> {
+        let slot = usize::from(u16::from_be_bytes([high, low]));
+        self.0[slot % self.0.len()].lock().await
+    }
+}
+
+impl Default for KeyLocks {
+    fn default() -> Self {
+        Self((0..4_096).map(|_| tokio::sync::Mutex::default()).collect())
+    }
+}
