@@ -15,7 +15,7 @@ use curfew_model::domain::{LogIndex, Timestamp};
 use curfew_platform::clock::{BootTime, Clock, ClockReading, ManualClock};
 use std::sync::Arc;
 
-/// In microseconds, matching the production timeout.
+/// How many microseconds a node waits for a round before it starts another.
 const ROUND_TIMEOUT: TrueTime = 700_000;
 
 /// A step of a node's process.

@@ -2,8 +2,11 @@
 //!
 //! The budget is what the process has left below its limit. Everything else that it holds, such as
 //! the state and the old rows that a snapshot or a compaction keeps alive, therefore comes out of
-//! the budget without being counted. When nothing is left, the node also applies entries more
-//! slowly, because only those make the rest grow.
+//! the budget without being counted.
+//!
+//! Only writes make the rest grow, so a node's *pace*, in bytes of writes per second, falls with its
+//! budget. The leader writes at the pace of the slowest voter (`consensus/src/raft/cluster/pings.rs`).
+//! A follower that slowed down by itself would only become stale, and fail logouts.
 
 use crate::clock::{Clock, wait};
 use crate::memory;
@@ -30,17 +33,23 @@ const WARNING_INTERVAL_MS: u64 = 60_000;
 const RETRY_INTERVAL: Duration = Duration::from_millis(2);
 /// At this share of the limit, nothing is left for work in progress but the minimum.
 const TIGHT_PERCENT: usize = 80;
-/// The slowed pace would reach this share of the limit in [`PACE_HORIZON_SECONDS`].
+/// From there, the pace would reach this share of the limit in [`PACE_HORIZON_SECONDS`].
 const FULL_PERCENT: usize = 92;
 const PACE_HORIZON_SECONDS: usize = 16;
 const PACE_MIN_BYTES_PER_SECOND: usize = 256 << 10;
+/// How often the leader learns each voter's pace.
+pub const PACE_REPORT_INTERVAL_MS: usize = 500;
 const PAUSE_MAX: Duration = Duration::from_millis(250);
+/// Writes that have waited this long were admitted at a higher pace. Pausing after them would only
+/// hold up the logouts behind them.
+const PAUSED_WRITE_AGE_MAX: Duration = Duration::from_millis(500);
 
 static LIMIT: AtomicUsize = AtomicUsize::new(0);
 static HELD: AtomicUsize = AtomicUsize::new(0);
 static CAPACITY: AtomicUsize = AtomicUsize::new(CAPACITY_MAX_BYTES);
 static WAS_SHORT: AtomicBool = AtomicBool::new(false);
 static PACE: AtomicUsize = AtomicUsize::new(usize::MAX);
+static VOTERS_PACE: AtomicUsize = AtomicUsize::new(usize::MAX);
 /// Requests wait in order, and bulk work doesn't hold up the others.
 static QUEUES: [Mutex<()>; 2] = [const { Mutex::const_new(()) }; 2];
 
@@ -157,16 +166,50 @@ pub fn is_low() -> bool {
     held() > share(Purpose::Bulk) / 2
 }
 
+/// Returns this node's pace, if its memory limits writes.
+pub fn pace() -> Option<usize> {
+    Some(PACE.load(Relaxed)).filter(|pace| *pace != usize::MAX)
+}
+
+/// Records the lowest pace of the other voters.
+pub fn set_voters_pace(pace: Option<usize>) {
+    let pace = pace.unwrap_or(usize::MAX);
+    VOTERS_PACE.store(pace.max(PACE_MIN_BYTES_PER_SECOND), Relaxed);
+}
+
+fn cluster_pace() -> usize {
+    PACE.load(Relaxed).min(VOTERS_PACE.load(Relaxed))
+}
+
 /// Returns how many bytes of writes may wait. A logout queues behind them, so they must take at most
 /// an eighth of a second at the current pace.
 pub fn write_queue_bytes() -> usize {
-    (capacity() / 4).min(PACE.load(Relaxed) / 8)
+    (capacity() / 4).min(cluster_pace() / 8)
 }
 
-/// Returns how long to pause after applying entries that wrote `bytes` of rows.
-pub fn pause_after(bytes: impl FnOnce() -> usize) -> Option<Duration> {
-    let pace = Some(PACE.load(Relaxed)).filter(|pace| *pace != usize::MAX)?;
-    let micros = (bytes() as u64).saturating_mul(1_000_000) / pace as u64;
+/// A batch of log entries that this node has applied.
+#[derive(Clone, Copy)]
+pub struct AppliedBatch {
+    /// The size of the rows that the entries wrote.
+    pub bytes: usize,
+    /// How long ago this node proposed the entries, or `None` if it follows another node.
+    pub proposal_age: Option<Duration>,
+}
+
+/// Returns how long to pause after applying a batch.
+pub fn pause_after(batch: impl FnOnce() -> AppliedBatch) -> Option<Duration> {
+    let cluster_pace = Some(cluster_pace()).filter(|pace| *pace != usize::MAX)?;
+    plan_pause(batch(), PACE.load(Relaxed), cluster_pace)
+}
+
+fn plan_pause(batch: AppliedBatch, own_pace: usize, cluster_pace: usize) -> Option<Duration> {
+    let slows_writers = (batch.proposal_age).is_some_and(|age| age < PAUSED_WRITE_AGE_MAX);
+    // Falling behind is better than being killed.
+    let is_almost_full = own_pace == PACE_MIN_BYTES_PER_SECOND;
+    if !slows_writers && !is_almost_full {
+        return None;
+    }
+    let micros = (batch.bytes as u64).saturating_mul(1_000_000) / cluster_pace as u64;
     // A timer would round a shorter pause up, and slow down small writes such as logouts.
     (micros >= 1_000).then(|| Duration::from_micros(micros).min(PAUSE_MAX))
 }
@@ -177,10 +220,13 @@ fn plan(limit: usize, resident: usize, held: usize) -> (usize, usize) {
     // Charges are estimates, and some of their memory isn't resident yet.
     let capacity = (tight + held / 2).saturating_sub(resident);
     let capacity = capacity.clamp(limit / 64, limit / 4);
-    let pace = if resident < tight {
+    let spare = tight.saturating_sub(resident);
+    let pace = if spare >= limit / 4 {
         usize::MAX
     } else {
-        full.saturating_sub(resident) / PACE_HORIZON_SECONDS
+        // The spare memory must last until the leader learns the next pace.
+        let reserve = full.saturating_sub(resident + spare);
+        spare * (1_000 / PACE_REPORT_INTERVAL_MS) + reserve / PACE_HORIZON_SECONDS
     };
     (
         capacity.min(CAPACITY_MAX_BYTES),
@@ -244,9 +290,30 @@ mod tests {
     fn budget_is_what_the_process_has_left() {
         let plan = |resident| plan(200 * MIB, resident * MIB, 0);
         assert_eq!(plan(40), (50 * MIB, usize::MAX));
-        assert_eq!(plan(150), (10 * MIB, usize::MAX));
+        assert_eq!(plan(150), (10 * MIB, 21 * MIB + MIB / 2));
+        assert_eq!(plan(160), (200 * MIB / 64, MIB + MIB / 2));
         assert_eq!(plan(168), (200 * MIB / 64, MIB));
         assert_eq!(plan(900), (200 * MIB / 64, PACE_MIN_BYTES_PER_SECOND));
+    }
+
+    #[test]
+    fn only_the_leader_pauses_unless_a_node_is_almost_full() {
+        let pause_ms = |age_ms: Option<u64>, own_pace: usize| {
+            let batch = AppliedBatch {
+                bytes: 32 << 10,
+                proposal_age: age_ms.map(Duration::from_millis),
+            };
+            plan_pause(batch, own_pace, own_pace.min(MIB)).map(|pause| pause.as_millis())
+        };
+        let (leader, backlogged_leader, follower) = (Some(10), Some(900), None);
+        for own_pace in [usize::MAX, MIB] {
+            assert_eq!(pause_ms(leader, own_pace), Some(31));
+            assert_eq!(pause_ms(backlogged_leader, own_pace), None);
+            assert_eq!(pause_ms(follower, own_pace), None);
+        }
+        for role in [leader, backlogged_leader, follower] {
+            assert_eq!(pause_ms(role, PACE_MIN_BYTES_PER_SECOND), Some(125));
+        }
     }
 
     #[tokio::test]

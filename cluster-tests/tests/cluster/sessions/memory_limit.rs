@@ -4,6 +4,8 @@ use cluster_tests::cluster::{ClusterPlan, TestCluster};
 use cluster_tests::conditions::{self, wait_finding_cleared, wait_for, wait_for_finding};
 use cluster_tests::redis_client::RedisClient;
 use serde_json::{Value, json};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use test_support::run_concurrently;
 
 const MEMORY: &str = "CURFEW__NODE__MEMORY_BYTES";
 
@@ -80,4 +82,63 @@ fn smallest_voter_limits_the_cluster() {
     wait_finding_cleared(&cluster, 1, "capacity_low");
     assert_eq!(log_in(200), "OK");
     conditions::assert_equal_digests(&cluster);
+}
+
+#[test]
+fn flood_slows_down_for_a_follower_that_is_low_on_memory() {
+    const WRITERS: usize = 8;
+    let cluster = TestCluster::launch_with(ClusterPlan::new("follower_pace", 3).redis(&[]));
+    let follower = cluster.any_follower();
+    // An idle node already uses more than this, so the follower has the lowest pace.
+    restart_with_memory(&cluster, follower, 16);
+    let leader = cluster.wait_leader();
+    wait_for_limit(&cluster, leader, 1 << 20);
+
+    let connect = |node| RedisClient::log_in(cluster.redis(node), cluster.root_key());
+    let saves = AtomicUsize::new(0);
+    let login = |user: &str| {
+        let (number, cart) = (saves.fetch_add(1, Relaxed), "x".repeat(20_000));
+        json!({"cookie": {}, "passport": {"user": user}, "number": number, "cart": cart})
+            .to_string()
+    };
+    // This doesn't retry, so that a refusal is visible.
+    let save = |redis: &mut RedisClient, writer: usize| {
+        let command = ["SET", &format!("sess:{writer}"), &login("ada")];
+        redis.request(&command).expect("a reply").text()
+    };
+    for node in 1..=3 {
+        let command = ["SET", &format!("sess:leaving-{node}"), &login("bob")];
+        assert_eq!(connect(leader).request_with_retry(&command).text(), "OK");
+    }
+
+    let (accepted, was_refused) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let has_logged_out = AtomicBool::new(false);
+    let flood = |writer| {
+        let mut redis = connect(leader);
+        wait_for("the logouts", || {
+            let reply = save(&mut redis, writer);
+            accepted.fetch_add(usize::from(reply == "OK"), Relaxed);
+            was_refused.fetch_or(reply.contains("writes_waiting_max"), Relaxed);
+            has_logged_out.load(Relaxed).then_some(())
+        });
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| run_concurrently(WRITERS, flood));
+        wait_for("the leader to accept some saves and refuse others", || {
+            (accepted.load(Relaxed) >= 40 && was_refused.load(Relaxed)).then_some(())
+        });
+        for node in 1..=3 {
+            let (mut redis, key) = (connect(node), format!("sess:leaving-{node}"));
+            assert!(redis.call(&["GET", &key]).contains("bob"));
+            assert_eq!(redis.call(&["DEL", &key]), ":1\r\n");
+            assert_eq!(connect(leader).call(&["GET", &key]), "$-1\r\n");
+        }
+        has_logged_out.store(true, Relaxed);
+    });
+
+    cluster.kill(follower);
+    wait_for("the leader to ignore a follower that is down", || {
+        let replies = run_concurrently(WRITERS, |writer| save(&mut connect(leader), writer));
+        replies.iter().all(|reply| reply == "OK").then_some(())
+    });
 }

@@ -1,11 +1,13 @@
 //! Keeps a connection open to each member and measures its round-trip time. This way, a vote never
-//! waits for a handshake, and a new leader knows which log entries each member can decode.
+//! waits for a handshake, and a new leader knows which log entries each member can decode. The
+//! responses also say how fast each member's memory allows the cluster to write.
 
 use crate::raft::peers::handshake::dial_member;
 use crate::raft::peers::local_node::LocalNode;
 use crate::raft::peers::rpc::PeerCalls;
 use crate::raft::peers::wire::ConnectionKind;
 use curfew_model::domain::NodeId;
+use curfew_platform::budget;
 use curfew_platform::clock::wait::ticker;
 use futures::StreamExt as _;
 use futures::future::join_all;
@@ -14,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-const PING_INTERVAL: Duration = Duration::from_millis(500);
+const PING_INTERVAL: Duration = Duration::from_millis(budget::PACE_REPORT_INTERVAL_MS as u64);
 /// Spare connections are kept only to members with at least this round-trip time.
 const HIGH_RTT_US: u64 = 5_000;
 /// A single measurement this high is enough to open spare connections, because a voter may become
@@ -31,6 +33,7 @@ pub(crate) async fn run(local: Arc<LocalNode>, calls: Arc<PeerCalls>) {
     let mut pings = FuturesUnordered::new();
     let mut in_flight = BTreeSet::new();
     let mut missed_intervals = BTreeMap::new();
+    let mut paces = BTreeMap::new();
     let ping = async |id| {
         let pong = calls.ping(id).await;
         let placement = pong.as_ref().and_then(|pong| pong.leader_rank);
@@ -39,12 +42,13 @@ pub(crate) async fn run(local: Arc<LocalNode>, calls: Arc<PeerCalls>) {
             local.known_peers.record_report(id, report);
         }
         refresh_spare_connections(&local, id, pong.is_some()).await;
-        id
+        (id, pong.map_or(0, |pong| pong.pace as usize))
     };
     while !local.is_draining() {
         tokio::select! {
-            Some(id) = pings.next() => {
+            Some((id, pace)) = pings.next() => {
                 in_flight.remove(&id);
+                paces.insert(id, pace);
             }
             () = tick.next() => {
                 for (id, _) in local.members() {
@@ -56,6 +60,9 @@ pub(crate) async fn run(local: Arc<LocalNode>, calls: Arc<PeerCalls>) {
                 warn_about_unseen_members(&local, &mut missed_intervals);
             }
         }
+        let voters = local.other_voters();
+        paces.retain(|id, pace| *pace > 0 && voters.contains(id));
+        budget::set_voters_pace(paces.values().min().copied());
     }
 }
 

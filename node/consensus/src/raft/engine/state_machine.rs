@@ -16,7 +16,7 @@ use crate::machine;
 use bytes::Bytes;
 use curfew_model::command::{Event, Outcome, Request};
 use curfew_model::domain::{LogIndex, NodeId, Stamp};
-use curfew_platform::budget;
+use curfew_platform::budget::{self, AppliedBatch};
 use curfew_platform::clock::{Clock, ClusterClock, wait};
 use curfew_state::{ApplyResult, ChangeTracker, FrozenState, Loader, Row, StateWriter};
 use curfew_store::{Health, LogPos, SnapshotFile, SnapshotMeta, Snapshots, Tables};
@@ -30,6 +30,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
 
 /// The maximum number of entries applied per acquisition of the state lock.
@@ -122,7 +123,14 @@ impl StateMachine {
             return Ok(());
         };
         let values = rows.iter().filter_map(|row| row.value.as_deref());
-        let pause = budget::pause_after(|| values.map(<[u8]>::len).sum());
+        let pause = budget::pause_after(|| AppliedBatch {
+            bytes: values.map(<[u8]>::len).sum(),
+            // Only the node that proposed an entry has its responder.
+            proposal_age: responders.iter().any(Option::is_some).then(|| {
+                let proposed_at = self.state.view().read().last_applied_at();
+                Duration::from_millis(self.time.now().ms_since(proposed_at))
+            }),
+        });
         self.tables
             .write(last, membership, rows)
             .await

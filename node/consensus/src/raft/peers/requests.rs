@@ -12,6 +12,7 @@ use super::wire::{
 use crate::raft::engine::types::{to_log_id, to_log_pos, to_raft_vote, to_store_vote};
 use bytes::Bytes;
 use curfew_model::codec;
+use curfew_platform::budget;
 use futures::StreamExt;
 use futures::stream::SplitStream;
 use openraft::raft::{TransferLeaderRequest, VoteRequest};
@@ -110,7 +111,7 @@ async fn respond(
             vote: local.reliable_vote(),
             leader_rank: (!local.report().is_stopping && !local.disks.is_rolled_back())
                 .then(|| local.leader_rank()),
-            unused: 0,
+            pace: budget::pace().unwrap_or(0) as u64,
             report: Some(local.report()),
         }),
         PeerRequest::ArchiveCheck

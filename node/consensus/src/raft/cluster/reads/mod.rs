@@ -21,12 +21,10 @@ use curfew_platform::clock::{BootTime, ClockReading, DRIFT_PPM};
 use futures::StreamExt as _;
 use futures::future::OptionFuture;
 use futures::stream::FuturesUnordered;
-use read_index::ReadIndexRounds;
+use read_index::{ROUND_TIMEOUT_MS, ReadIndexRounds};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
-
-const BARRIER_TIMEOUT_MS: u64 = 2_000;
 
 /// The maximum number of concurrent rounds.
 const ROUNDS_MAX: usize = 64;
@@ -135,7 +133,7 @@ impl Reads {
         self.waiters
             .try_send(sender)
             .map_err(|_| BarrierError::Overloaded)?;
-        match timeout(Duration::from_millis(BARRIER_TIMEOUT_MS), receiver).await {
+        match timeout(Duration::from_millis(ROUND_TIMEOUT_MS), receiver).await {
             Ok(Ok((index, _delivery_guard))) => Ok(index),
             Ok(Err(_)) | Err(_) => Err(BarrierError::Stale),
         }

@@ -36,8 +36,11 @@ use crate::raft::peers::state_comparison;
 use curfew_model::domain::NodeId;
 use curfew_store::Vote;
 
-/// The timeout for one round on a LAN.
-const ROUND_TIMEOUT_MS: u64 = 700;
+/// The timeout for one round on a LAN, and for a read that waits for one. If a round gave up sooner,
+/// a node that is slightly behind would never finish one.
+pub(super) const ROUND_TIMEOUT_MS: u64 = 2_000;
+/// How long the leader waits for a quorum on a LAN.
+const QUORUM_TIMEOUT_MS: u64 = 700;
 /// This must be shorter than the round timeout, because a dead connection is dropped only when a
 /// request on it times out.
 const REQUEST_TIMEOUT_MS: u64 = 600;
@@ -169,7 +172,7 @@ impl ReadIndexRounds {
     /// Returns the read index once a quorum confirms this node's leadership.
     async fn quorum_read_index(&self) -> Option<LogIndex> {
         let raft = self.local.running_raft()?;
-        let time_limit = Duration::from_millis(ROUND_TIMEOUT_MS + self.local.extra_timeout_ms());
+        let time_limit = Duration::from_millis(QUORUM_TIMEOUT_MS + self.local.extra_timeout_ms());
         let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(time_limit);
         let linearizer = timeout(time_limit, raft.get_read_linearizer(option));
         Some(linearizer.await.ok()?.ok()?.read_log_id().index())

@@ -318,8 +318,9 @@ pub(crate) struct Pong {
     pub(crate) vote: Option<Vote>,
     /// `None` if the node is shutting down or ineligible to lead.
     pub(crate) leader_rank: Option<LeaderRank>,
-    /// Part of protocol 26, but ignored.
-    pub(crate) unused: u64,
+    /// How many bytes of writes per second the node's memory allows, or 0 for any amount. Release
+    /// 0.7.0 sends 0 and ignores the value.
+    pub(crate) pace: u64,
     #[serde(with = "codec::Since::<26>")]
     pub(crate) report: Option<MemberReport>,
 }
