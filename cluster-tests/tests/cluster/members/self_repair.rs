@@ -136,16 +136,13 @@ fn cluster_follows_the_voters_file_after_losing_a_disk() {
     cluster.wipe(2);
     cluster.start(2);
     wait_for_members(&cluster, &[1, 2, 3], &[]);
-    // Scripts written for earlier releases still run this.
+    // An operator may not notice that the node has already joined by itself.
     cluster.run_command(&["cluster", "admit", "2"]);
 
-    for round in 0..2 {
+    for _ in 0..2 {
         fs::write(&file, "\u{feff}5\r\n").unwrap();
         (4..=5).for_each(|machine| cluster.start(machine));
         wait_for_members(&cluster, &[1, 2, 3, 4, 5], &[]);
-        if round == 0 {
-            cluster.run_command(&["cluster", "admit", "5"]);
-        }
         fs::write(&file, "3").unwrap();
         (4..=5).for_each(|machine| cluster.kill(machine));
         wait_for_members(&cluster, &[1, 2, 3], &[]);

@@ -95,9 +95,6 @@ pub(crate) async fn admit(
         new_id = wait_for_listed_member(local, calls, id) => Some(new_id),
     };
     let index = revoke_invitation(writes, invitation.id).await?;
-    if new_id.is_none() && has_joined_while_scaling(local, calls, id).await {
-        return Ok((index, id));
-    }
     new_id.map(|new_id| (index, new_id)).ok_or_else(|| {
         MembershipError::Rejected(format!(
             "no empty node with node.id = {id} was admitted: move its data directory aside, start it with its settings, then run this again. If it \
@@ -154,17 +151,6 @@ async fn wait_for_listed_member(
         }
         sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
     }
-}
-
-/// Whether a node beyond those in `cluster.peers` is a running member, and no intended voter is
-/// missing. Scripts for earlier releases admit each new pod, which now joins by itself.
-async fn has_joined_while_scaling(local: &LocalNode, calls: &PeerCalls, id: NodeId) -> bool {
-    let intended_voters = local.view.read().policy().voters;
-    let last_listed = local.settings.peers.iter().map(|peer| peer.node_id).max();
-    last_listed.is_some_and(|last| id > last)
-        && intended_voters.is_some_and(|count| local.members().len() as u64 >= count)
-        && local.member(id).is_some()
-        && calls.ping(id).await.is_some()
 }
 
 async fn revoke_invitation(writes: &Writes, id: InvitationId) -> MembershipResult {
