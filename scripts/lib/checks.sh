@@ -57,7 +57,7 @@ uninstall() {
 
 # Makes `cargo zigbuild` work: installs it and zig from PyPI into target/zig, and puts both on the PATH.
 use_zig() {
-    local packages=(cargo-zigbuild==0.24.1 ziglang==0.15.2)
+    local packages=(cargo-zigbuild==0.25.1 ziglang==0.17.1)
     once "$PWD ${packages[*]}" target/zig pip_install target/zig --no-compile "${packages[@]}"
     export PATH="$PWD/target/zig/bin:$PATH"
 }
