@@ -78,7 +78,7 @@ impl<'a> LogoutEvidence<'a> {
             (
                 Check::LogoutUnsafe,
                 format!("{name}: the quarantine is turned off"),
-                "A request in flight may undo a logout or revocation.",
+                "A request in flight may undo a revocation.",
                 format!("Run `{}`", fields_command(name, "--quarantine 2s")),
             )
         } else {
@@ -129,7 +129,7 @@ impl<'a> LogoutEvidence<'a> {
         let fix = if is_remembered {
             REPLACE_REMEMBER_ME
         } else {
-            "Make the application issue a new session ID at each login, so that old cookies stay invalid. If it can't, and its requests take that long, raise `--quarantine`"
+            "Make the application issue a new session ID at each login, so that old cookies stay invalid. If it can't, and its requests take that long, set `--quarantine`"
         };
         format!(
             "{fix}. Then revoke the sessions that `curfew audit list` marks as login_returned, unless they are real logins"

@@ -274,7 +274,7 @@ checks! {
         /// Some session values are unreadable, or the policy has capped some TTLs.
         StoredSessionsDoubtful "stored_sessions_doubtful" Warning;
         /// Curfew has seen the application end a login, as a logout or a change of session ID does,
-        /// and blocks [late saves](../use/redis.md#late-saves). The finding also counts dropped
+        /// and blocks evident [late saves](../use/redis.md#late-saves). The finding also counts dropped
         /// saves.
         LogoutSafe "logout_safe" Ok;
         /// The application's quarantine is turned off, or a recent login was restored from a

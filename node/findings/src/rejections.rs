@@ -111,7 +111,7 @@ fn abandoned_lock_finding(last: &RejectedCommands) -> Finding {
         last.application, last.last_at
     );
     Check::ApplicationRefused
-        .finding(title, "The session ended during a request, so `EXPIRE` returned 0, and the request exited without releasing its lock. That browser can't load a page until the lock expires, which takes five minutes in CodeIgniter.")
+        .finding(title, "The session ended during a request, which exited without releasing its lock, and Curfew couldn't release it either. That browser can't load a page until the lock expires, which takes five minutes in CodeIgniter.")
         .with_summary("Session locks are not released")
-        .step("Make the session handler treat that reply as a successful save, or release its lock when a save fails. This finding clears within a day.")
+        .step("Check that the application's API key has the `sessions:revoke` scope. This finding clears within a day.")
 }

@@ -232,10 +232,21 @@ impl ClientState {
     }
 
     fn track_lock(&mut self, command: &str, args: Args<'_>, reply: &CommandReply) {
-        if let Ok(reply) = reply {
-            self.lock
-                .observe(command, args, reply, &self.context.availability);
+        match reply {
+            Ok(reply) => (self.lock).observe(command, args, reply, &self.context.availability),
+            Err(error) if error.is_late_save() => self.lock.observe_late_save(),
+            Err(_) => {}
         }
+    }
+
+    /// Releases the lock on an ended session, which would keep its browser from the login page. Call this
+    /// once the client has disconnected.
+    pub(crate) async fn release_abandoned_lock(&self, node: &Node) -> CommandResult<()> {
+        if let Some((key, value)) = self.lock.abandoned() {
+            let audit = AuditContext::default();
+            self.store(node, &audit)?.release_lock(key, value).await?;
+        }
+        Ok(())
     }
 
     async fn run_or_queue(

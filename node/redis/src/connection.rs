@@ -72,10 +72,11 @@ impl RespService for RedisService {
     ) -> io::Result<()> {
         let mut client = ClientState::new(peer, self.availability.clone());
         let result = self.serve_client(stream, &mut client, stopped).await;
-        if client.lock.has_lost_session
-            && let Some((node, caller)) = self.node.get().zip(client.caller())
+        if let Some((node, caller)) = self.node.get().zip(client.caller())
+            && Box::pin(client.release_abandoned_lock(node)).await.is_err()
         {
-            let error = "EXPIRE found no session, and the client did not release its session lock";
+            let error =
+                "the session ended, and neither the client nor Curfew could release its lock";
             node.rejections.record(
                 &node.cluster,
                 caller.application(),

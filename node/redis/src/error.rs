@@ -152,6 +152,10 @@ impl CommandError {
             },
         }
     }
+
+    pub(crate) fn is_late_save(&self) -> bool {
+        self.message.starts_with("LATESAVE")
+    }
 }
 
 impl From<Problem> for CommandError {

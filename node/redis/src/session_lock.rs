@@ -14,18 +14,22 @@ const LOCK_WAIT_MAX: Duration = Duration::from_secs(300);
 /// How long a stopping node waits for a command that should follow immediately.
 const NEXT_COMMAND_TIMEOUT: Duration = Duration::from_secs(4);
 
+/// A longer value isn't a lock's token.
+const VALUE_MAX_BYTES: usize = 512;
+
 /// A connection's most recent lock. It is a session lock once the connection reads a key that is a
 /// prefix of the lock's key, as with `ci_session:ID` and `ci_session:ID:lock`.
 #[derive(Default)]
 pub(crate) struct SessionLock {
     key: Vec<u8>,
+    value: Vec<u8>,
     ttl: Duration,
     is_session_lock: bool,
     was_just_acquired: bool,
     /// Delays the node's shutdown.
     holder: Option<LockHolder>,
-    /// Whether the locked session could not be renewed, which some frameworks treat as fatal.
-    pub(crate) has_lost_session: bool,
+    /// Whether the locked session has ended, so that the request could not save or renew it.
+    has_lost_session: bool,
 }
 
 impl SessionLock {
@@ -54,6 +58,17 @@ impl SessionLock {
         self.delays_shutdown() || !availability.is_closing()
     }
 
+    /// Returns the key and value of a lock that protects nothing anymore. Some frameworks exit without
+    /// releasing it.
+    pub(crate) fn abandoned(&self) -> Option<(&[u8], &[u8])> {
+        self.has_lost_session.then_some((&self.key, &self.value))
+    }
+
+    /// Records that a command failed because the request's login was revoked.
+    pub(crate) fn observe_late_save(&mut self) {
+        self.has_lost_session |= self.is_session_lock;
+    }
+
     /// Updates the lock after a successful command.
     pub(crate) fn observe(
         &mut self,
@@ -71,6 +86,11 @@ impl SessionLock {
             ("SET", Reply::Status("OK")) if has_nx() => {
                 *self = Self {
                     key: key.to_vec(),
+                    value: args
+                        .get(2)
+                        .filter(|value| value.len() <= VALUE_MAX_BYTES)
+                        .unwrap_or_default()
+                        .to_vec(),
                     ttl: parse_ttl(args).map_or(LOCK_WAIT_MAX, |ttl| ttl.min(LOCK_WAIT_MAX)),
                     was_just_acquired: true,
                     // Each registration covers one lock, so that a shutdown can't wait forever.

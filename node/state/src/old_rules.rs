@@ -111,6 +111,8 @@ rules! {
     pub(crate) changes_wait_for_room since 28;
     /// The feed never lists a revoked application's sessions, so their tombstones can be deleted.
     pub(crate) has_one_feed_dialect since 28;
+    /// A logout blocks only the saves that are evidently late, and a revocation also stops a change of keys.
+    pub drops_only_on_evidence since 28;
     /// The previous release can no longer read the data.
     pub has_left_previous_release since 28;
 }

@@ -1,6 +1,5 @@
 //! Renews a stored session.
 
-use crate::closed_keys::Found;
 use crate::handle::{Lifetime, StoredSessions};
 use crate::transaction_draft::ActiveSession;
 use crate::write::Condition;
@@ -55,7 +54,7 @@ impl StoredSessions<'_> {
         let Some(current) = self.find_active(&token)? else {
             return Ok(false);
         };
-        self.close_read(&token, Found::ClosedLogin);
+        self.close_reads(|key| *key == token);
         let had_ttl = current.requested_ttl_ms.is_some();
         if current.value.is_some() && is_reclassified(current.session.user_id.as_ref(), had_ttl) {
             return Box::pin(self.save_again(key, requested)).await;

@@ -1,7 +1,7 @@
 //! Reads the value under a key.
 
-use crate::closed_keys::{Found, Read};
 use crate::handle::{StoredSessions, locked_key};
+use crate::recent_reads::{Found, Read};
 use crate::transaction_draft::StoredValue;
 use bytes::Bytes;
 use curfew_model::command::{ApplicationRead, Command};
@@ -96,11 +96,10 @@ impl StoredSessions<'_> {
     /// Records that the key of an ended session was read. This distinguishes a new login from a
     /// save by a request that began before the logout.
     async fn record_read(self, token: TokenHash) -> Result<(), Problem> {
-        let has_returned = self.note_returning_browser(&token);
         let command = {
             let now = self.call.now();
             let state = self.call.state();
-            if !has_returned && !state.must_record_read(&token, self.application(), now) {
+            if !state.must_record_read(&token, self.application(), now) {
                 return Ok(());
             }
             if state.has_applications() {

@@ -1,21 +1,37 @@
 //! Tracks the keys that a connection has read. The state uses this to detect a late save: a write
 //! from a request that read the session before it was revoked.
 
-use crate::closed_keys::{Found, Read};
-use curfew_model::domain::{Session, TokenHash};
+use curfew_model::domain::{LogIndex, TokenHash};
+use curfew_platform::clock::BootTime;
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 /// Maximum keys tracked per connection. A PHP process has its own connection and uses only a few
 /// keys per page. For pooled connections, read order is meaningless anyway.
 const KEYS_MAX: usize = 16;
 
+/// A connection's read of a key.
+#[derive(Clone, Copy)]
+pub(crate) struct Read {
+    /// The session's start index, or the next log index if the key had no session.
+    pub(crate) index: LogIndex,
+    pub(crate) at: BootTime,
+    pub(crate) found: Found,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Found {
+    Nothing,
+    Anonymous,
+    /// A login that the request may still save under a new key.
+    Login,
+    /// A login that the connection has saved or renewed since, which ends a request.
+    ClosedLogin,
+}
+
 #[derive(Default)]
 pub struct RecentReads {
     /// The last read of each recently used key.
     keys: VecDeque<(TokenHash, Read)>,
-    /// The PHP login that the current request looked for and found ended.
-    pub(crate) ended_login: Option<Arc<Session>>,
 }
 
 impl RecentReads {
@@ -31,11 +47,11 @@ impl RecentReads {
         self.keys.retain(|(key, _)| !predicate(key));
     }
 
-    /// Replaces the state of the matching keys whose login the connection's request still has open.
-    pub(crate) fn close(&mut self, matches: impl Fn(&TokenHash) -> bool, found: Found) {
+    /// Records that the request is done with the logins under the matching keys.
+    pub(crate) fn close(&mut self, matches: impl Fn(&TokenHash) -> bool) {
         for (key, read) in &mut self.keys {
-            if read.found.is_open() && matches(key) {
-                read.found = found;
+            if read.found == Found::Login && matches(key) {
+                read.found = Found::ClosedLogin;
             }
         }
     }
@@ -43,7 +59,7 @@ impl RecentReads {
     /// Returns the logins that the connection has read and not saved since, newest first.
     pub(crate) fn open_logins(&self) -> impl Iterator<Item = Read> {
         let reads = self.keys.iter().rev().map(|(_, read)| *read);
-        reads.filter(|read| read.found.is_open())
+        reads.filter(|read| read.found == Found::Login)
     }
 
     pub(crate) fn get(&self, key: &TokenHash) -> Option<Read> {
@@ -55,7 +71,6 @@ impl RecentReads {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use curfew_platform::clock::BootTime;
 
     #[test]
     fn retains_only_most_recent_reads() {

@@ -1,7 +1,7 @@
 //! Deletes keys and revokes their stored sessions.
 
-use crate::closed_keys::Found;
 use crate::handle::StoredSessions;
+use crate::recent_reads::Found;
 use curfew_model::command::{
     Command, EndStoredSession, Exclude, ExclusionTarget, NonSessionChange, RemoveCondition,
 };
@@ -18,10 +18,17 @@ use std::sync::Arc;
 const BATCH_MAX: usize = 256;
 
 impl StoredSessions<'_> {
-    /// Deletes keys and returns how many existed.
+    /// Deletes keys and returns how many existed. Deleting just the key of a revoked login can fail,
+    /// because the request might continue that login under a new key.
     pub async fn remove(self, keys: &[&[u8]]) -> Result<u64, Problem> {
         self.call.caller.require_scope(ApiScope::SessionsRevoke)?;
         self.retry_if_moved(async || self.remove_once(keys).await)
+            .await
+    }
+
+    /// Deletes a lock that still has this value, however long ago the client's last command arrived.
+    pub async fn release_lock(self, key: &[u8], value: &[u8]) -> Result<bool, Problem> {
+        self.with_fresh_deadline(async |store| store.remove_if_equal(key, value).await)
             .await
     }
 
@@ -38,37 +45,20 @@ impl StoredSessions<'_> {
             }
         }
         let read = tokens.first().and_then(|token| self.last_read(token));
-        let active = |token| {
-            self.call
-                .state()
-                .active_session_by_token(token, self.call.now())
-        };
-        let deleted = read.and_then(|_| active(&tokens[0]));
-        let deleted_rev = deleted.as_ref().map(|session| session.rev);
-        let deleted_login = deleted.is_some_and(|session| session.user_id.is_some());
         let mut removed = self.remove_sessions(&session_keys, &tokens).await?;
         self.record_close(read);
-        match read {
-            Some(read) if read.found == Found::Nothing && removed == 0 => {
-                Box::pin(self.deleted_empty_key(&tokens[0], read)).await;
-            }
-            Some(read)
-                if read.found == Found::Login
-                    && (removed == 0 || deleted_rev.is_some_and(|rev| rev != read.index)) =>
-            {
-                self.deleted_ended_login(read).await;
-            }
-            Some(_) => {
-                let index = self.call.service.cluster.last_applied() + 1;
-                self.close_read(&tokens[0], Found::DeletedLogin(index));
-            }
-            None => {}
-        }
-        // The deletion itself may have ended a login that was saved after the read.
-        if !deleted_login
-            && read.is_some_and(|read| matches!(read.found, Found::Nothing | Found::Anonymous))
+        if let ([token], None) = (tokens.as_slice(), self.draft)
+            && non_session_keys.is_empty()
         {
-            Box::pin(self.leave_ended_login(true)).await?;
+            let now = self.call.now();
+            let last_read = read.map(|read| read.index);
+            if (self.call.state()).is_late_deletion((token, self.application()), last_read, now) {
+                self.close_reads(|key| key == token);
+                return Err(problems::late_deletion());
+            }
+        }
+        if let Some(read) = read.filter(|read| read.found == Found::Nothing && removed == 0) {
+            self.announce_empty_key(read).await;
         }
         if removed < tokens.len() as u64 {
             // After catching up, this node may classify some of these as non-session keys.

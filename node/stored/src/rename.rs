@@ -42,7 +42,8 @@ impl StoredSessions<'_> {
                     user_id: current.session.user_id.clone(),
                     is_provisional: current.session.is_provisional,
                     link: store.call.state().link(current.session.rev),
-                    continues: current.session.max_age_at.and(Some(current.session.rev)),
+                    rev: current.session.rev,
+continues: current.session.max_age_at.and(Some(current.session.rev)),
                 });
                 key.remove();
                 renamed.unwrap_or_default()

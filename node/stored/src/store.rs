@@ -2,8 +2,8 @@
 
 use crate::closed_keys::ClosedKeys;
 use crate::{key_conversion, value_reader};
-use curfew_model::command::Event;
-use curfew_model::domain::{NonSessionPatterns, Session, TokenHash};
+use curfew_model::command::ClosedKey;
+use curfew_model::domain::{LogIndex, NonSessionPatterns, Session, TokenHash};
 use curfew_platform::clock::BootTime;
 use curfew_service::error::Problem;
 use curfew_service::service::{ConversionCounts, Service, StoredValues};
@@ -21,15 +21,9 @@ pub struct Store {
 }
 
 impl Store {
-    /// Remembers what an entry has shown about a PHP request that may be changing its key.
-    pub fn on_key_event(&self, event: &Event, now: BootTime) {
-        let closed = &self.closed_keys;
-        match event {
-            Event::KeyClosed(index, key) => closed.push(*index, key, now),
-            Event::KeyRead(index, rev) => closed.record_read(*index, *rev, now),
-            Event::KeyMoved(moved) => closed.record_move(*moved),
-            _ => {}
-        }
+    /// Remembers that the entry at `index` has closed a key.
+    pub fn on_key_closed(&self, index: LogIndex, key: &ClosedKey, now: BootTime) {
+        self.closed_keys.push(index, key, now);
     }
 }
 

@@ -11,8 +11,8 @@ use crate::transaction_draft::{SessionDraft, TransactionDraft};
 use crate::write::map_key_conflict;
 use curfew_consensus::propose::NotApplied;
 use curfew_model::command::{
-    Command, PutCondition, RemoveCondition, RequestedLifetime, StoreSession, StoredVersion,
-    StoredWrite, Transaction,
+    Command, MovedLogin, PutCondition, RemoveCondition, RequestedLifetime, StoreSession,
+    StoredVersion, StoredWrite, Transaction,
 };
 use curfew_model::domain::{ProviderLink, TokenHash, non_session_slot};
 use curfew_service::error::{Kind, Problem, problems};
@@ -309,7 +309,11 @@ impl StoredSessions<'_> {
             put.condition = PutCondition::Moved;
             put.metadata.continues = renamed.continues;
             put.metadata.is_age_uncertain = false;
-            put.metadata.moved_from = None;
+            let is_followed = renamed.rev > 0 && self.call.state().drops_only_on_evidence();
+            put.metadata.moved_from = is_followed.then(|| MovedLogin {
+                rev: renamed.rev,
+                ..MovedLogin::default()
+            });
             if put.metadata.is_unreadable {
                 put.user_id.clone_from(&renamed.user_id);
                 put.metadata.is_provisional = renamed.is_provisional;
@@ -347,8 +351,10 @@ impl StoredSessions<'_> {
         });
         let late_save = |put: &StoreSession| {
             let current = state.active_session_by_token(&put.token, now);
-            let (_, reason) = state.blocking_tombstone(current.as_deref(), put)?;
-            Some((put.token, state.may_drop_login(put, reason)))
+            Some((
+                put.token,
+                state.late_save(current.as_deref(), put, now)?.fails,
+            ))
         };
         updates.chain(starts).filter_map(late_save).collect()
     }

@@ -108,6 +108,8 @@ pub(crate) struct PendingValue {
 /// The state that a renamed session carries over from its old key.
 #[derive(Default)]
 pub(crate) struct RenamedSession {
+    /// The start index of the session under its old key.
+    pub(crate) rev: LogIndex,
     pub(crate) user_id: Option<String>,
     pub(crate) is_provisional: bool,
     pub(crate) link: Option<ProviderLink>,

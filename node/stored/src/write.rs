@@ -1,6 +1,6 @@
 //! Stores the value under a key.
 
-use crate::closed_keys::{Continuation, Found};
+use crate::closed_keys::Continuation;
 use crate::handle::{Lifetime, StoredSessions, locked_key, wrong_application_error};
 use crate::non_session::NonSessionKey;
 use crate::transaction_draft::{ActiveSession, PendingValue};
@@ -190,13 +190,12 @@ impl StoredSessions<'_> {
         let is_late = !is_stored
             && (condition == Condition::Always
                 || is_blocked
-                || self.login_has_ended(key, &token, value).await?);
+                || self.would_be_late(key, &token, value).await?);
         if is_late {
             self.report_late_write(last_dropped_save());
         }
         self.record_close(self.last_read(&token));
-        self.close_read(&token, Found::ClosedLogin);
-        self.leave_ended_login(false).await?;
+        self.close_reads(|key| *key == token);
         Ok(is_stored || is_late && condition != Condition::IfAbsent)
     }
 
@@ -277,7 +276,11 @@ impl StoredSessions<'_> {
             let keeps_kind = current.session.user_id.is_some()
                 || lifetime == RequestedLifetime::Keep
                 || lifetime.ms().is_some() == current.requested_ttl_ms.is_some();
-            current.has_value(value) && label == self.database && keeps_kind
+            let is_counted = || {
+                let (state, now) = (self.call.state(), self.call.now());
+                !(state.tombstones_awaiting_save(&token, self.application(), now)).is_empty()
+            };
+            current.has_value(value) && label == self.database && keeps_kind && !is_counted()
         };
         let can_skip = |current: Option<&ActiveSession>| {
             !condition.is_met(current.is_some()) || current.is_some_and(is_same)
@@ -303,22 +306,26 @@ impl StoredSessions<'_> {
         })
     }
 
-    async fn login_has_ended(
+    /// Whether this value would be dropped under its missing key, regardless of the write's condition.
+    async fn would_be_late(
         self,
         key: &[u8],
         token: &TokenHash,
         value: &[u8],
     ) -> Result<bool, Problem> {
-        let application = self.application();
-        let now = self.call.now();
-        if !self.call.state().has_session_history(token, application) {
+        let (application, now) = (self.application(), self.call.now());
+        let is_ended = {
+            let state = self.call.state();
+            state.active_session_by_token(token, now).is_none()
+                && state.has_session_history(token, application)
+        };
+        if !is_ended {
             return Ok(false);
         }
-        let user = self.reader().read(key, value, true).await?.inspection.user;
-        Ok(self
-            .call
-            .state()
-            .has_login_ended(token, application, user.as_deref(), now))
+        let put = self.store_command(key, value, RequestedLifetime::Keep, PutCondition::Always);
+        let mut put = Box::pin(put).await?;
+        put.user_id.take_if(|_| put.metadata.is_unreadable);
+        Ok(self.call.state().is_old_copy(&put, now))
     }
 
     pub(crate) fn reader(self) -> ValueReader {
@@ -370,8 +377,8 @@ impl StoredSessions<'_> {
             link,
             tags,
         } = reader.read(key, value, has_ttl).await?;
-        let has_new_key =
-            self.uses_new_key_at_login(&reader) || inspection.writer == Writer::NewKeyAtLogin;
+        let has_new_key = self.uses_new_key_at_login(&reader);
+        let is_php = inspection.writer == Writer::ReadsBeforeWrite;
         let secrets = &self.call.service.secrets;
         let mut put = StoreSession {
             session_id: random::session_id(),
@@ -407,20 +414,22 @@ impl StoredSessions<'_> {
         // `apply` repeats this against its own state.
         self.call.state().apply_last_login(&mut put);
         // For anonymous sessions, the framework determines whether a save after `DEL` is late.
-        if has_new_key && (put.user_id.is_some() || put.writer == SessionWriter::Unknown) {
+        if has_new_key && (put.user_id.is_some() && !is_php || put.writer == SessionWriter::Unknown)
+        {
             put.writer = SessionWriter::NewKeyAtLogin;
         }
         let metadata = &mut put.metadata;
         if let Some(user_id) = &put.user_id {
-            let continuation = match inspection.writer {
-                Writer::ReadsBeforeWrite => self.regenerated_login(&token, user_id, value),
-                _ => Continuation::default(),
+            let continuation = if is_php {
+                self.regenerated_login(&token, user_id, value)
+            } else {
+                Continuation::default()
             };
             metadata.continues = continuation.login;
             metadata.is_age_uncertain = continuation.is_uncertain;
-            metadata.moved_from = (condition != PutCondition::Import)
-                .then(|| self.moved_login(&token, (user_id, inspection.writer), value))
-                .flatten();
+            metadata.moved_from = is_php.then(|| self.moved_login(&token, user_id)).flatten();
+            metadata.saves_once_per_read =
+                inspection.saves_once_per_read && self.call.state().drops_only_on_evidence();
             metadata.device = device;
             metadata.tags = tags;
             let expires_at = lifetime.ms().map(|ms| self.call.now().plus_ms(ms));
@@ -438,7 +447,7 @@ impl StoredSessions<'_> {
             metadata.is_login_lock = self.is_login_lock(key, value);
         }
         if inspection.is_session_format {
-            self.close_all_reads();
+            self.close_reads(|_| true);
         }
         let has_user = put.user_id.is_some();
         let granted_lifetime = self.call.state().stored_lifetime(lifetime.ms(), has_user);

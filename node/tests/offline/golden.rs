@@ -1280,6 +1280,7 @@ fn level_22_commands() -> Vec<Command> {
             resets_new_key_at_login: false,
             has_no_logins: None,
             tag_fields: None,
+            resets_quarantine: false,
         },
     }));
     let conversion = SessionConversion {

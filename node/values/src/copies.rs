@@ -1,8 +1,8 @@
-//! Frameworks that keep a second copy of a session: in their database, or under its previous key.
+//! Frameworks that keep a second copy of a session in their database.
 
+use crate::decode;
 use crate::formats::Format;
 use crate::scan::Scan;
-use crate::{decode, extract_text};
 
 /// Whether the framework falls back to its own database when this key is missing.
 pub fn has_database_fallback(key: &[u8]) -> bool {
@@ -19,14 +19,4 @@ pub fn empty_session(key: &[u8], value: &[u8]) -> Option<[u8; 3]> {
         Format::Msgpack => *b"\xde\0\0",
         _ => *b"(d.",
     })
-}
-
-/// Returns the time at which CodeIgniter last moved the session to a new ID. Both keys have it.
-pub fn move_stamp(value: &[u8]) -> Option<String> {
-    extract_text(b"", value, &["__ci_last_regenerate".to_owned()])
-}
-
-/// Whether `new` may be the session `old` under a new ID. The request may have added fields.
-pub fn is_copy(old: &[u8], new: &[u8]) -> bool {
-    new.starts_with(old) || move_stamp(old).is_some_and(|old| Some(old) == move_stamp(new))
 }

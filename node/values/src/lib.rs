@@ -30,7 +30,7 @@ mod unpack;
 mod work_counter;
 
 pub use ciphertext::looks_encrypted;
-pub use copies::{empty_session, has_database_fallback, is_copy, move_stamp};
+pub use copies::{empty_session, has_database_fallback};
 use fields::Fields;
 use formats::Format;
 pub use hash::StoredHash;
@@ -53,6 +53,8 @@ pub struct Inspection {
     pub is_remembered: bool,
     /// Whether the value has the marks of a session library, which caches and records lack.
     pub is_session_format: bool,
+    /// Whether the framework follows each read with at most one save.
+    pub saves_once_per_read: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,6 +116,7 @@ fn inspect_with_scan(value: &[u8], scan: &Scan) -> Inspection {
         status,
         is_remembered: false,
         is_session_format: false,
+        saves_once_per_read: false,
     };
     if value.is_empty() {
         return without_user(ParseStatus::Parsed);

@@ -860,10 +860,6 @@ pub enum Event {
     DroppedAtLogout(DroppedItem),
     /// The entry with this index closed a key.
     KeyClosed(LogIndex, Box<ClosedKey>),
-    /// The entry with the first index recorded a read of the ended login that began at the second.
-    KeyRead(LogIndex, LogIndex),
-    /// A save tried to move a login to a new key.
-    KeyMoved(MovedLogin),
 }
 
 /// What a logout can do without if the cluster is full.

@@ -131,6 +131,9 @@ pub struct WriteMetadata {
     /// The tags extracted from the value. `None` leaves the session's tags unchanged.
     #[serde(with = "Since::<27>")]
     pub tags: Option<Vec<String>>,
+    /// Whether the framework follows each read with at most one save.
+    #[serde(with = "Since::<28>")]
+    pub saves_once_per_read: bool,
 }
 
 impl WriteMetadata {
@@ -140,19 +143,16 @@ impl WriteMetadata {
     }
 }
 
-/// A login that a request has read under one key, and now saves under another.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+/// What a request had read before it saved a login under a new key.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct MovedLogin {
-    /// The start index of the login.
+    /// The start index of the login that it read, or 0 if it only found the new key empty.
     pub rev: LogIndex,
-    /// The save is late if the login was revoked at this index or later. Before that, the request
-    /// may have deleted the old key itself.
+    /// The save is late if the login was revoked at this index or later.
     pub since: LogIndex,
-    /// Whether the save is certain to be the same login, and not one from another device.
+    /// Only entries of level 27 set this and the remaining fields.
     pub is_same_login: bool,
-    /// Whether the save is more likely a new login, which inherits nothing.
     pub is_guess: bool,
-    /// The entry that closed the old key, or 0 if none is known.
     pub closed_at: LogIndex,
 }
 
@@ -171,7 +171,8 @@ pub struct ClosedKey {
 }
 
 tagged! {
-    /// What is known about the request that closed a key.
+    /// What is known about the request that closed a key. Only entries of level 27 have a kind other
+    /// than `Ordinary`.
     #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
     pub enum CloseKind {
         #[default]
@@ -345,6 +346,9 @@ pub struct SetKeyRules {
     /// See [`crate::domain::SessionFields::tag`].
     #[serde(with = "Since::<27>")]
     pub tag_fields: Option<Vec<String>>,
+    /// Whether to remove `quarantine_ms`, so that only revoked keys are quarantined.
+    #[serde(with = "Since::<28>")]
+    pub resets_quarantine: bool,
 }
 
 /// A command that updates a batch of stored sessions after the leader has reread their data to

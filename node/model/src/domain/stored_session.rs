@@ -7,7 +7,7 @@ use crate::tagged;
 use serde::{Deserialize, Serialize};
 
 pub const SESSION_KEY_MAX_BYTES: usize = 1_024;
-/// How long the key of an ended login stays closed by default. It outlasts a typical in-flight
+/// How long the key of a revoked login stays closed by default. It outlasts a typical in-flight
 /// request, but ends before a person can log in again.
 pub const DEFAULT_QUARANTINE_MS: u64 = 2_000;
 
@@ -78,6 +78,10 @@ pub struct KeyMetadata {
     pub revoked_again_at: LogIndex,
     #[serde(with = "Since::<27>")]
     pub copy: Option<DatabaseCopy>,
+    /// Set if the framework follows each read with one save. Counts the reads since the logout that
+    /// no save has followed yet.
+    #[serde(with = "Since::<28>")]
+    pub unsaved_reads: Option<u16>,
 }
 
 /// A copy of a login in the application's own database, which it reads if the key is missing.

@@ -73,7 +73,6 @@ pub(crate) async fn cluster(call: CommandCall<'_>) -> CommandReply {
         ));
     }
     call.check_availability()?;
-    call.store.record_roaming();
     let address = &call.connection.availability.address;
     let (host, port) = host_and_port(address);
     let node = vec![

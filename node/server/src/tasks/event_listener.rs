@@ -81,8 +81,8 @@ impl Listener for EventListener {
                     let name = telemetry::names::LOGOUT_ITEMS_DROPPED_TOTAL;
                     metrics::counter!(name, "item" => item.name()).increment(1);
                 }
-                Event::KeyClosed(..) | Event::KeyRead(..) | Event::KeyMoved(_) => {
-                    self.store.on_key_event(event, self.clock.boot())
+                Event::KeyClosed(index, key) => {
+                    self.store.on_key_closed(*index, key, self.clock.boot())
                 }
                 _ => {}
             }

@@ -322,9 +322,7 @@ impl Actors {
                 Event::SigningKeysRewrapped
                 | Event::ApiKeyRevoked(_)
                 | Event::DroppedAtLogout(_)
-                | Event::KeyClosed(..)
-                | Event::KeyRead(..)
-                | Event::KeyMoved(_) => {}
+                | Event::KeyClosed(..) => {}
                 Event::ClockRecovered(_) => {
                     // Setting the clock back revokes every session and invalidates the timestamps
                     // that the actors hold. The sweep catches any actor that is just starting.

@@ -233,6 +233,8 @@ impl Object for FieldsRequest {
         let old = Self::from_state(&plan.draft.state, name);
         let plain = changed(new.plain, old.plain)
             .or(declared.plain.clone().filter(|_| !plan.is_declaration()));
+        let is_quarantine_removed = new.quarantine_ms.is_none() && old.quarantine_ms.is_some();
+        let can_reset_quarantine = plan.draft.state.drops_only_on_evidence();
         let mut set = SetFields {
             application: name.to_owned(),
             user: changed(new.user, old.user),
@@ -245,6 +247,7 @@ impl Object for FieldsRequest {
                 resets_new_key_at_login: new.new_key_at_login.is_none()
                     && old.new_key_at_login.is_some(),
                 new_key_at_login: changed(new.new_key_at_login, old.new_key_at_login),
+                resets_quarantine: is_quarantine_removed && can_reset_quarantine,
                 quarantine_ms: changed(new.quarantine_ms, old.quarantine_ms),
                 has_no_logins: changed(new.no_logins, old.no_logins),
                 tag_fields: changed(new.tag, old.tag),
@@ -281,7 +284,7 @@ impl FieldsRequest {
             plain: Some((&store.non_session_patterns).into()),
             plain_quota_bytes: Some(state.non_session_quota(name)),
             new_key_at_login: store.new_key_at_login,
-            quarantine_ms: Some(state.quarantine_ms(name)),
+            quarantine_ms: state.configured_quarantine_ms(name),
             no_logins: Some(store.has_no_logins),
             ..Self::default()
         }

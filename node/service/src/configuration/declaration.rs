@@ -115,8 +115,8 @@ pub struct FieldsRequest {
     pub plain_quota_bytes: Option<u64>,
     /// Whether each login gets a new session ID. Overrides the option on the API keys.
     pub new_key_at_login: Option<bool>,
-    /// For this long after a login ends, reading its key does not allow the same user to log in under
-    /// that key again. The default is 2000.
+    /// For this long after a logout or a revocation, reading the key does not allow the same user to log
+    /// in under it again. By default, only revoked keys are quarantined, for 2000 ms.
     #[schemars(range(max = FieldsRequest::QUARANTINE_MAX_MS))]
     pub quarantine_ms: Option<u64>,
     /// If `true`, the application's stored sessions contain no logins. Curfew then guesses no users,

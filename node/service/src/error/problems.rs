@@ -368,6 +368,14 @@ pub fn late_save() -> Problem {
     }
 }
 
+pub fn late_deletion() -> Problem {
+    let detail = "the session is already gone, because it was revoked; this request may have read it before that, so it must not continue under a new session ID";
+    Problem {
+        cause: Some(RejectionCause::LateSave),
+        ..Problem::new(Kind::Conflict, detail)
+    }
+}
+
 /// Builds the error for a command that raced with a change to the way that its key is stored.
 pub fn key_moved() -> Problem {
     let detail =

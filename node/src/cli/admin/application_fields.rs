@@ -158,7 +158,18 @@ fn format_settings(view: &FieldsView) -> String {
         .list("plain keys", &keys.plain.patterns)
         .list("except", &keys.plain.exceptions)
         .text("quota", has_non_session_patterns.then_some(quota))
-        .text("quarantine", format_duration(keys.quarantine_ms))
+        .text(
+            "quarantine",
+            format!(
+                "{} after {}",
+                format_duration(keys.quarantine_ms),
+                if keys.quarantines_logouts {
+                    "a logout or revocation"
+                } else {
+                    "a revocation"
+                }
+            ),
+        )
         .optional("new key at login", keys.new_key_at_login)
         .render()
 }

@@ -118,8 +118,8 @@ pub(crate) struct KeyRuleArgs {
     /// off
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) new_key_at_login: Option<bool>,
-    /// Block a login from returning under the same session ID for this long after it ends (initially
-    /// 2s). Use 0 to turn this off
+    /// Block a login from returning under the same session ID for this long after a logout or a
+    /// revocation. By default, only a revocation blocks it, for 2s. Use 0 to turn this off
     #[arg(long, value_name = "DURATION", value_parser = parse_milliseconds)]
     pub(crate) quarantine: Option<u64>,
     /// Skip the confirmation prompt when logins become non-session keys or non-session keys become

@@ -111,7 +111,13 @@ impl State {
             .map_or(0, |store| store.fields_version)
     }
 
-    /// How long after a session ends the same user is blocked from logging in under the same key.
+    /// The quarantine that the operator has set, which applies to logouts too.
+    pub fn configured_quarantine_ms(&self, application: &str) -> Option<u64> {
+        let store = self.application_store(application)?;
+        (store.quarantine_ms > 0 || store.has_no_quarantine).then_some(store.quarantine_ms)
+    }
+
+    /// How long after a revocation the same user is blocked from logging in under the same key.
     pub fn quarantine_ms(&self, application: &str) -> u64 {
         let store = self.application_store(application);
         if self.needs_no_store_settings() {

@@ -85,7 +85,7 @@ impl State {
             session.user_id.is_some() && store.user_id.is_none() && !store.metadata.is_unreadable;
         let old = self.session_data(session.rev);
         if is_logout {
-            DiskUse::minimal_if(self.blocking_tombstone(Some(&session), store).is_none())
+            DiskUse::minimal_if(self.late_save(Some(&session), store, now).is_none())
         } else if old.is_none_or(|old| store.data.0.len() >= old.data.0.len()) {
             DiskUse::Growth
         } else if store.user_id.is_none() || store.metadata.is_unreadable {

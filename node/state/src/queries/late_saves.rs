@@ -1,12 +1,13 @@
 //! Decides whether a save is late, meaning that its request read the session before it ended.
 //!
-//! A request that provably read the ended login can't save it, under any key. If the framework
-//! replaces an unknown ID, the key stays closed permanently. Otherwise, it reopens when it is read after
-//! the *quarantine*: a real login reads its key first, but so does the redirect after a logout.
+//! A logout, a login, and a password change all delete a key, so a logout blocks a save only if nothing
+//! else explains it. A revocation is known to be one, so its key stays closed until it is read after the
+//! *quarantine*: a real login reads its key first, but so does the redirect after a revocation.
 //!
-//! `stored/src/regeneration.rs` and `stored/src/closed_keys/moves.rs` follow a
-//! login that moves to a new key.
+//! `revoked_logins.rs` follows a revoked login to a new key, and `stored/src/recent_reads.rs` records
+//! what each connection has read.
 
+use crate::index::live_sessions::UserHash;
 use crate::{REQUEST_DURATION_MAX_MS, State};
 use curfew_model::command::{PutCondition, StoreSession};
 use curfew_model::domain::{
@@ -15,21 +16,69 @@ use curfew_model::domain::{
 };
 use std::sync::Arc;
 
+/// A save that must be dropped.
+pub struct LateSave {
+    /// The ended session that the save would bring back, if one is known.
+    pub(crate) tombstone: Option<Arc<Session>>,
+    pub(crate) reason: DropReason,
+    /// Whether the client gets an error, because the save may be a real login, or because its request
+    /// would otherwise continue under a new key.
+    pub fails: bool,
+}
+
 impl State {
-    /// If the save may be an old copy of an ended session, returns that session's tombstone and the
-    /// reason to drop the save. `current` is the key's active session.
-    pub fn blocking_tombstone(
+    /// Returns `None` if the save may be stored. `current` is the key's active session.
+    pub fn late_save(
         &self,
         current: Option<&Session>,
         put: &StoreSession,
-    ) -> Option<(Arc<Session>, DropReason)> {
-        if let Some(login) = self.revoked_origin(current, put) {
-            return Some((login, DropReason::NewKey));
-        }
-        // Fast path: if no session under this key has ended, avoid decoding any records.
-        let mut revs = self.indexes.by_token.candidates(&put.token.0);
-        let has_no_tombstone = revs.all(|rev| self.indexes.live.contains(rev));
-        if has_no_tombstone
+        now: Timestamp,
+    ) -> Option<LateSave> {
+        let under_same_key = self.blocking_tombstone(current, put, now);
+        let under_new_key = if self.drops_only_on_evidence() {
+            let is_update = current.is_some_and(|current| current.user_id == put.user_id);
+            if is_update || under_same_key.as_ref().is_some_and(|late| late.fails) {
+                return under_same_key;
+            }
+            self.continues_revoked_login(put, now)
+        } else {
+            (self.revoked_origin(current, put)).map(|login| LateSave::new_key(Some(login)))
+        };
+        under_new_key.or(under_same_key)
+    }
+
+    /// Whether the save holds the ended session of its empty key. A save that requires the key to exist
+    /// proves that its request has read that session, which need not be marked as ended yet.
+    pub fn is_old_copy(&self, put: &StoreSession, now: Timestamp) -> bool {
+        (self.sessions_for_key(&put.token, &put.client_id))
+            .filter(|session| session.user_id == put.user_id)
+            .any(|session| {
+                let end = session
+                    .ended
+                    .as_ref()
+                    .filter(|end| is_logout(end) && put.user_id.is_some());
+                self.revoked_at(&session, now).is_some()
+                    || end.is_some_and(|end| !self.has_logged_in_since(put, end, now))
+            })
+    }
+
+    /// Whether the logout may have been a change of keys. A slow request then sends the old cookie again.
+    fn has_logged_in_since(&self, put: &StoreSession, logout: &SessionEnd, now: Timestamp) -> bool {
+        self.active_user_sessions(
+            UserHash::for_user(put.user_id.as_deref()),
+            logout.index,
+            now,
+        )
+        .any(|login| login.user_id == put.user_id && login.client_id == put.client_id)
+    }
+
+    fn blocking_tombstone(
+        &self,
+        current: Option<&Session>,
+        put: &StoreSession,
+        now: Timestamp,
+    ) -> Option<LateSave> {
+        if !self.has_tombstone(&put.token)
             || matches!(put.condition, PutCondition::Moved)
             || self.acquires_lock(put)
         {
@@ -43,18 +92,78 @@ impl State {
                 !was_deleted(tombstone) || key_record(tombstone).writer == put.writer
             })
             .find_map(|tombstone| {
-                let reason = if self.needs_no_store_settings() {
-                    self.drop_reason(&tombstone, current, put)
-                } else {
-                    self.drop_reason_below_27(&tombstone, current, put)
-                }?;
-                Some((tombstone, reason))
+                let (reason, fails) = self.drop_reason(&tombstone, current, put, now)?;
+                Some(LateSave {
+                    tombstone: Some(tombstone),
+                    reason,
+                    fails,
+                })
             })
     }
 
-    /// Returns why the save must be dropped, or `None` if `tombstone` doesn't block it. The
-    /// tombstone and the save must have the same user.
+    /// Whether a session under this key has ended. This decodes no records.
+    fn has_tombstone(&self, token: &TokenHash) -> bool {
+        let mut revs = self.indexes.by_token.candidates(&token.0);
+        revs.any(|rev| !self.indexes.live.contains(rev))
+    }
+
+    /// Returns why the save must be dropped and whether it fails, or `None` if `tombstone` doesn't
+    /// block it. The tombstone and the save must have the same user.
     fn drop_reason(
+        &self,
+        tombstone: &Session,
+        current: Option<&Session>,
+        put: &StoreSession,
+        now: Timestamp,
+    ) -> Option<(DropReason, bool)> {
+        if !self.needs_no_store_settings() {
+            return Some((self.drop_reason_below_27(tombstone, current, put)?, false));
+        }
+        let mut stops_request = false;
+        if self.drops_only_on_evidence() {
+            let is_strict = put.metadata.has_new_key_at_login
+                || self.configured_quarantine_ms(&put.client_id) > Some(0);
+            if self.revoked_at(tombstone, now).is_some() {
+                stops_request = put.user_id.is_some() && has_stale_read(tombstone, put);
+            } else if has_merely_expired(tombstone) {
+                return None;
+            } else if !is_strict {
+                return Some((
+                    self.drop_reason_after_logout(tombstone, current, put, now)?,
+                    false,
+                ));
+            }
+        }
+        let reason = self.strict_drop_reason(tombstone, current, put)?;
+        let may_be_login = put.user_id.is_some() || !self.has_visible_users(&put.client_id);
+        Some((
+            reason,
+            stops_request || reason.is_uncertain() && may_be_login,
+        ))
+    }
+
+    fn drop_reason_after_logout(
+        &self,
+        tombstone: &Session,
+        current: Option<&Session>,
+        put: &StoreSession,
+        now: Timestamp,
+    ) -> Option<DropReason> {
+        let end = tombstone.ended.as_ref().filter(|_| put.user_id.is_some())?;
+        let key = key_record(tombstone);
+        let reason = if has_php_read(put) {
+            has_stale_read(tombstone, put).then_some(DropReason::StaleRead)
+        } else if uses_abandoned_key(key, current, put) {
+            Some(DropReason::OldKey)
+        } else {
+            let was_read = unsaved_reads(tombstone, now).map_or(key.was_read, |count| count > 0);
+            (!was_read).then_some(DropReason::NotRead)
+        }?;
+        (!self.has_logged_in_since(put, end, now)).then_some(reason)
+    }
+
+    /// The rule for revocations, and for logouts if the operator has asked for it.
+    fn strict_drop_reason(
         &self,
         tombstone: &Session,
         current: Option<&Session>,
@@ -64,19 +173,15 @@ impl State {
         if tombstone.is_provisional && has_merely_expired(tombstone) {
             return None;
         }
-        // A PHP connection serves one request, so its last read shows what that request saw.
-        let has_read = put.writer == SessionWriter::ReadsBeforeWrite && put.last_read > 0;
-        if has_read && put.last_read <= tombstone.rev {
+        let has_read = has_php_read(put);
+        if has_stale_read(tombstone, put) {
             return Some(DropReason::StaleRead);
         }
         if current.is_some_and(|current| current.user_id == put.user_id) {
             return None;
         }
         if put.metadata.has_new_key_at_login && !key.metadata.was_deleted
-            || put.writer == SessionWriter::NewKeyAtLogin
-            || put.writer == SessionWriter::NewKeyIfEmpty && current.is_none()
-            // Only the empty session that Curfew returned has kept Django from replacing this key.
-            || key.metadata.copy.is_some()
+            || uses_abandoned_key(key, current, put)
         {
             return Some(DropReason::OldKey);
         }
@@ -102,39 +207,6 @@ impl State {
         }
     }
 
-    /// Whether a save that is dropped for this reason may be a real login, and must therefore fail.
-    pub fn may_drop_login(&self, put: &StoreSession, reason: DropReason) -> bool {
-        reason.is_uncertain()
-            && (put.user_id.is_some() || !self.has_visible_users(&put.client_id))
-            && self.needs_no_store_settings()
-    }
-
-    /// Returns the login that the save would bring back under a new key.
-    fn revoked_origin(
-        &self,
-        current: Option<&Session>,
-        put: &StoreSession,
-    ) -> Option<Arc<Session>> {
-        let moved = put.metadata.moved_from?;
-        let login = self.session_by_rev(moved.rev)?;
-        let is_late = self.was_revoked_since(&login, moved.since)
-            && login.user_id == put.user_id
-            && current.is_none_or(|current| current.user_id != put.user_id);
-        is_late.then_some(login)
-    }
-
-    fn was_revoked_since(&self, login: &Session, since: LogIndex) -> bool {
-        let SessionStatus::Ended(end) = self.session_status(login, self.last_applied_at()) else {
-            return false;
-        };
-        let store = self.application_store(&login.client_id);
-        let bulk = store.map(|store| store.last_revocation);
-        let bulk = bulk.filter(|bulk| login.rev < bulk.rev_below);
-        let revoked_at = (end.index.max(key_record(login).metadata.revoked_again_at))
-            .max(bulk.map_or(0, |bulk| bulk.index));
-        revoked_at >= since && !matches!(end.cause, EndCause::Expired(_))
-    }
-
     /// Returns whether a save has ended this login by changing or removing its user.
     pub fn was_replaced(&self, rev: LogIndex) -> bool {
         !self.indexes.live.contains(rev)
@@ -155,22 +227,38 @@ impl State {
     /// Returns whether a read of this key must be recorded before responding, because the read
     /// affects which later saves are accepted.
     pub fn must_record_read(&self, token: &TokenHash, client_id: &str, now: Timestamp) -> bool {
-        let mut is_empty = true;
+        let mut current = None;
         self.sessions_for_key(token, client_id).any(|session| {
             if self.session_status(&session, now) == SessionStatus::Active {
-                is_empty = false;
+                current = Some(session);
                 return false;
             }
-            self.key_after_read(&session, is_empty, now).is_some()
+            self.key_after_read(&session, current.as_deref(), now)
+                .is_some()
         })
     }
 
+    /// Returns the key's tombstones whose count of reads a save would lower.
+    pub fn tombstones_awaiting_save(
+        &self,
+        token: &TokenHash,
+        client_id: &str,
+        now: Timestamp,
+    ) -> Vec<Arc<Session>> {
+        if !self.has_tombstone(token) {
+            return Vec::new();
+        }
+        self.sessions_for_key(token, client_id)
+            .filter(|session| unsaved_reads(session, now) > Some(0))
+            .collect()
+    }
+
     /// Returns the tombstone's [`StoredSessionKey`] updated for a read at `now`, or `None` if no
-    /// update is needed. `is_empty` means that the key has no active session.
+    /// update is needed. `current` is the key's active session.
     pub(crate) fn key_after_read(
         &self,
         tombstone: &Session,
-        is_empty: bool,
+        current: Option<&Session>,
         now: Timestamp,
     ) -> Option<StoredSessionKey> {
         let old = key_record(tombstone);
@@ -187,7 +275,7 @@ impl State {
                 store.is_some_and(|store| store.new_key_at_login == Some(false))
                     && self.can_unlock_browsers()
             }
-            SessionWriter::NewKeyIfEmpty => !is_empty,
+            SessionWriter::NewKeyIfEmpty => current.is_some(),
             SessionWriter::Unknown => true,
         };
         let is_quarantine_over = match self.session_status(tombstone, now) {
@@ -200,6 +288,11 @@ impl State {
         };
         let mut new = old;
         new.was_read = true;
+        if let Some(count) = unsaved_reads(tombstone, now)
+            && current.is_none_or(|current| current.user_id != tombstone.user_id)
+        {
+            new.metadata.unsaved_reads = Some(count.saturating_add(1));
+        }
         new.metadata.was_reopened |= has_quarantine && is_quarantine_over;
         (is_relevant && new != old).then_some(new)
     }
@@ -217,6 +310,51 @@ impl State {
         let blocking = keys.filter(|key| key.metadata.dropped_writes > 0);
         blocking.max_by_key(|key| key.rejected_at)
     }
+}
+
+impl LateSave {
+    pub(super) fn new_key(tombstone: Option<Arc<Session>>) -> Self {
+        Self {
+            tombstone,
+            reason: DropReason::NewKey,
+            fails: true,
+        }
+    }
+}
+
+/// A PHP connection serves one request, so its last read shows what that request saw.
+fn has_php_read(put: &StoreSession) -> bool {
+    put.writer == SessionWriter::ReadsBeforeWrite && put.last_read > 0
+}
+
+fn has_stale_read(tombstone: &Session, put: &StoreSession) -> bool {
+    has_php_read(put) && put.last_read <= tombstone.rev
+}
+
+/// Whether the framework would have given a real login a new key.
+fn uses_abandoned_key(
+    key: StoredSessionKey,
+    current: Option<&Session>,
+    put: &StoreSession,
+) -> bool {
+    put.writer == SessionWriter::NewKeyAtLogin
+        || put.writer == SessionWriter::NewKeyIfEmpty && current.is_none()
+        // Only the empty session that Curfew returned has kept Django from replacing this key.
+        || key.metadata.copy.is_some()
+}
+
+/// Returns how many reads since the logout no save has followed. They are counted only for as long as
+/// an earlier request can still be running.
+fn unsaved_reads(tombstone: &Session, now: Timestamp) -> Option<u16> {
+    let is_recent =
+        |end: &SessionEnd| is_logout(end) && now.ms_since(end.at) < REQUEST_DURATION_MAX_MS;
+    let count = tombstone.stored_key?.metadata.unsaved_reads;
+    count.filter(|_| tombstone.ended.as_ref().is_some_and(is_recent))
+}
+
+/// Whether the application deleted the session or replaced its user.
+pub(super) fn is_logout(end: &SessionEnd) -> bool {
+    end.is_deletion() || is_replacement(end)
 }
 
 /// Returns whether this save may reuse the ended session's key without waiting for the quarantine

@@ -13,5 +13,6 @@ mod old_late_saves;
 pub(crate) mod operations;
 mod overlaps;
 mod read;
+mod revoked_logins;
 pub(crate) mod search;
 mod stored_sessions;

@@ -1,12 +1,10 @@
 //! Queries about stored sessions and session data.
 
-use super::late_saves::{key_record, was_deleted};
 use crate::rows::SessionData;
-use crate::{REQUEST_DURATION_MAX_MS, Resource, State};
-use curfew_model::command::{LISTED_SESSIONS_MAX, StoredVersion};
+use crate::{Resource, State};
+use curfew_model::command::StoredVersion;
 use curfew_model::domain::{
-    LogIndex, Session, SessionEnd, SessionStatus, SessionWriter, StoredLifetime, Timestamp,
-    TokenHash,
+    LogIndex, Session, SessionStatus, StoredLifetime, Timestamp, TokenHash,
 };
 use std::sync::Arc;
 
@@ -88,25 +86,6 @@ impl State {
         )
     }
 
-    /// Returns the user's logins that a request may be moving to a new key,
-    /// because it has just deleted the old one.
-    pub fn just_deleted_logins(&self, user: &str, now: Timestamp) -> Vec<Arc<Session>> {
-        let revs = self.newest_user_revs(user, true, LogIndex::MAX, LISTED_SESSIONS_MAX);
-        (revs.into_iter())
-            .filter(|rev| !self.indexes.live.contains(*rev))
-            .filter_map(|rev| self.session_by_rev(rev))
-            .filter(|session| session.user() == user && self.may_be_moving(session, now))
-            .collect()
-    }
-
-    /// Whether a PHP request has just deleted this login's key, and may still save it under a new one.
-    pub fn may_be_moving(&self, login: &Session, now: Timestamp) -> bool {
-        let is_recent = |end: &SessionEnd| now.ms_since(end.at) < REQUEST_DURATION_MAX_MS;
-        key_record(login).writer == SessionWriter::ReadsBeforeWrite
-            && (login.ended.as_ref()).is_some_and(|end| end.is_deletion() && is_recent(end))
-            && self.needs_no_store_settings()
-    }
-
     /// Computes a stored session's lifetime from the requested TTL and the policy.
     pub fn stored_lifetime(&self, requested_ms: Option<u64>, has_user: bool) -> StoredLifetime {
         let lifetime = match () {
@@ -120,23 +99,6 @@ impl State {
     /// Whether the index has exactly one session for this key. This does not decode any rows.
     pub fn has_single_record(&self, token: &TokenHash) -> bool {
         self.indexes.by_token.candidates(&token.0).take(2).count() == 1
-    }
-
-    /// Returns whether this user's session under the key has ended and no active session has
-    /// replaced it.
-    pub fn has_login_ended(
-        &self,
-        token: &TokenHash,
-        client_id: &str,
-        user_id: Option<&str>,
-        now: Timestamp,
-    ) -> bool {
-        self.active_session_by_token(token, now).is_none()
-            && self
-                .sessions_for_key(token, client_id)
-                .filter(|session| session.user_id.is_some() || session.ended.is_some())
-                .filter(|session| !was_deleted(session))
-                .any(|session| session.user_id.as_deref() == user_id)
     }
 
     /// Returns up to `limit` active stored sessions that match `filter`, oldest first, and the

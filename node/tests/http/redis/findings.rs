@@ -147,8 +147,9 @@ fn info_includes_monitoring_statistics() {
 }
 
 #[test]
-fn encrypted_login_stays_deleted_until_the_quarantine_passes() {
+fn encrypted_login_stays_deleted_until_a_configured_quarantine_passes() {
     let mut app = TestApp::new("encrypted");
+    app.set_fields(&json!({"quarantine_ms": 2_000}));
     let key = new_key();
     let save = format!("SET {key} {} EX 600", "Zm9v".repeat(30));
     let delete = format!("DEL {key}");
@@ -253,10 +254,16 @@ fn session_keeps_its_user_when_a_nested_field_becomes_unreadable() {
 }
 
 #[test]
-fn session_lock_is_reported_only_if_it_is_abandoned() {
+fn session_lock_is_reported_only_if_nobody_can_release_it() {
     let apps = [("releases-lock", "DEL"), ("abandons-lock", "EXISTS")].map(|(name, command)| {
         let mut app = TestApp::with_non_session_keys(name, &["*:lock"]);
         let key = app.store(&json!({"passport": {"user": 7}}));
+        if command != "DEL" {
+            let scopes = ["sessions:read", "sessions:write"];
+            let body = json!({"name": "cannot-delete", "application": name, "scopes": scopes});
+            let created = node().post("/admin/v1/api-keys", &body).expect(201, "");
+            app.redis = node().redis_as(&created.json_string("/key"));
+        }
         app.assert_replies(&[
             (&format!("SET {key}:lock 1 NX EX 300"), OK),
             (&format!("GET {key}"), "$"),

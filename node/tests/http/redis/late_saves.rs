@@ -1,15 +1,13 @@
-//! With default settings, no request in flight undoes a logout, under the old key or a new one.
+//! With default settings, a request in flight never undoes a revocation, and undoes a logout only if
+//! it looks like ordinary use.
 
 use super::stored_sessions::{NIL, OK, TestApp, node};
 use crate::redis::new_key;
-use curfew_platform::clock::Clock;
-use serde_json::json;
+use serde_json::{Value, json};
 use test_support::redis::{RedisClient, bulk};
 use test_support::wait_until;
 
 const REFUSED: &str = "-LATESAVE";
-const SLOW_REQUEST_MS: u64 = 150;
-const STALL_MS: u64 = 600;
 
 fn php_login(user: u8, rest: &str) -> String {
     format!("user_id|i:{user};{rest}")
@@ -34,26 +32,14 @@ impl TestApp {
         key
     }
 
+    fn revoke_selected(&self, selector: &Value) {
+        (node().request_as(&self.key, "POST", "/v1/sessions/revoke", Some(selector)))
+            .expect(200, "");
+    }
+
     fn has(&mut self, key: &str) -> bool {
         self.call_integer(&["EXISTS", key]) == 1
     }
-}
-
-#[test]
-fn logout_that_keeps_its_key_holds_until_a_read_after_the_quarantine() {
-    let mut app = TestApp::new("late-keeps-key");
-    let key = new_key();
-    let save = |user| format!(r#"SET {key} {{"_permanent":true{user}}} EX 600"#);
-    let (login, logout) = (save(r#","_user_id":"ada""#), save(""));
-    let read = format!("GET {key}");
-    app.assert_replies(&[(&login, OK), (&logout, OK), (&read, "$"), (&login, REFUSED)]);
-    assert!(!app.redis.run(&read).contains("ada"));
-    assert_eq!(app.explain(&key)["last_dropped_reason"], "quarantine");
-    wait_until("a real login succeeds", || {
-        app.redis.run(&read);
-        app.redis.run(&login) == OK
-    });
-    assert!(app.redis.run(&read).contains("ada"));
 }
 
 #[test]
@@ -64,94 +50,6 @@ fn dropped_hash_update_fails_if_it_may_be_a_login() {
     app.assert_replies(&[(&login, ":1"), (&format!("EXPIRE {key} 600"), ":1")]);
     assert_eq!(app.revoke("7")["revoked"], 1);
     app.assert_replies(&[(&login, REFUSED), (&format!("HGET {key} userId"), NIL)]);
-}
-
-#[test]
-fn revoked_request_cannot_regenerate_its_id() {
-    let mut app = TestApp::new("late-regenerates");
-    // phpredis reconnects after it has closed the old key. Laravel neither reconnects nor closes it.
-    let cases = [
-        ("DEL", true),
-        ("SETEX", true),
-        ("DEL", false),
-        ("SETEX", false),
-        ("", false),
-    ];
-    for (user, (close, reconnects)) in (1..).zip(cases) {
-        let login = php_login(user, "");
-        let (old, new) = (app.log_in(&login), new_key());
-        let mut request = app.open(&old);
-        assert_eq!(app.revoke(&user.to_string())["revoked"], 1);
-        match close {
-            "DEL" => assert_eq!(request.call(&["DEL", &old]), ":0\r\n"),
-            "SETEX" => assert_eq!(request.call(&["SETEX", &old, "1440", &login]), OK),
-            _ => {}
-        }
-        if reconnects {
-            request = app.open(&new);
-        }
-        let reply = request.call(&["SETEX", &new, "1440", &login]);
-        assert!(reply.starts_with(REFUSED), "{close} {reconnects}: {reply}");
-        assert!(!app.has(&old) && !app.has(&new));
-        assert_eq!(app.explain(&old)["last_dropped_reason"], "new_key");
-    }
-}
-
-#[test]
-fn late_request_cannot_hide_behind_a_second_regeneration() {
-    let mut app = TestApp::new("late-regenerates-twice");
-    // The last steps are the same for a browser's first login, which follows a look at the old key.
-    for (user, is_same_request) in [(1, true), (2, false)] {
-        let login = php_login(user, "");
-        let (old, second, new) = (app.log_in(&login), new_key(), new_key());
-        let mut request = app.open(&old);
-        app.revoke(&user.to_string());
-        assert_eq!(request.call(&["SETEX", &old, "1440", &login]), OK);
-        if !is_same_request {
-            assert!(!app.has(&old));
-        }
-        assert_eq!(app.open(&second).call(&["DEL", &second]), ":0\r\n");
-        let reply = app.page(&new, &login);
-        assert_eq!(reply.starts_with(REFUSED), is_same_request, "{reply}");
-        assert_eq!(app.has(&new), !is_same_request);
-    }
-}
-
-#[test]
-fn revocation_reaches_a_request_at_every_step_of_two_regenerations() {
-    let mut app = TestApp::new("late-every-step");
-    let mut user = 0;
-    for closes in [
-        ["DEL", "DEL"],
-        ["DEL", "SETEX"],
-        ["SETEX", "DEL"],
-        ["SETEX", "SETEX"],
-    ] {
-        for revoked_after in 0..3 {
-            user += 1;
-            let login = php_login(user, "");
-            let keys = [app.log_in(&login), new_key(), new_key()];
-            for (step, (key, close)) in keys.iter().zip([closes[0], closes[1], "SETEX"]).enumerate()
-            {
-                let mut request = app.open(key);
-                if step == revoked_after {
-                    app.revoke(&user.to_string());
-                }
-                let reply = match close {
-                    "DEL" => request.call(&["DEL", key]),
-                    _ => request.call(&["SETEX", key, "1440", &login]),
-                };
-                // phpredis throws an exception.
-                if reply.starts_with(REFUSED) {
-                    break;
-                }
-            }
-            assert!(
-                !keys.iter().any(|key| app.has(key)),
-                "{closes:?} {revoked_after}"
-            );
-        }
-    }
 }
 
 #[test]
@@ -171,31 +69,6 @@ fn login_keeps_its_own_maximum_age_under_new_keys() {
             (1..=100).contains(&ttl[1..].trim().parse::<i64>().unwrap()),
             "{ttl}"
         );
-    }
-}
-
-#[test]
-fn revocation_reaches_a_login_between_two_keys() {
-    let mut app = TestApp::new("late-between");
-    let everyone = json!({"application": app.name});
-    let cases = [
-        ("DEL", json!({"user_id": "1"})),
-        ("SETEX", json!({"user_id": "2"})),
-        ("DEL", everyone),
-    ];
-    for (user, (close, selector)) in (1..).zip(cases) {
-        let login = php_login(user, "");
-        let (old, new) = (app.log_in(&login), new_key());
-        match close {
-            "DEL" => assert_eq!(app.open(&old).call(&["DEL", &old]), ":1\r\n"),
-            _ => assert_eq!(app.page(&old, &login), OK),
-        }
-        let mut request = app.open(&new);
-        (node().request_as(&app.key, "POST", "/v1/sessions/revoke", Some(&selector)))
-            .expect(200, "");
-        let reply = request.call(&["SETEX", &new, "1440", &login]);
-        assert!(reply.starts_with(REFUSED), "{close} {selector}: {reply}");
-        assert!(!app.has(&new));
     }
 }
 
@@ -227,28 +100,6 @@ fn real_login_under_a_new_key_follows_a_revocation_at_once() {
 }
 
 #[test]
-fn logout_ends_the_earlier_keys_of_its_own_device() {
-    let mut app = TestApp::new("late-earlier-keys");
-    let stamped =
-        |time, page| php_login(7, &format!("__ci_last_regenerate|i:{time};page|i:{page};"));
-    let mut keys = vec![app.log_in(&stamped(0, 0))];
-    let other_device = app.log_in(&stamped(0, 0));
-    for time in 1..=2 {
-        assert_eq!(app.page(&keys[time - 1], &stamped(time, 0)), OK);
-        keys.push(app.log_in(&stamped(time, 1)));
-    }
-    assert_eq!(app.page(&keys[2], &stamped(2, 2)), OK);
-    let newest_device = app.log_in(&stamped(3, 0));
-    assert!(keys.iter().all(|key| app.has(key)));
-
-    app.assert_replies(&[(&format!("DEL {newest_device}"), ":1")]);
-    assert!(keys.iter().all(|key| app.has(key)));
-    app.assert_replies(&[(&format!("DEL {}", keys[2]), ":1")]);
-    assert!(!keys.iter().any(|key| app.has(key)));
-    assert!(app.has(&other_device));
-}
-
-#[test]
 fn django_finds_an_empty_session_instead_of_its_database_copy() {
     let mut app = TestApp::new("late-cached-db");
     let mut log_in = |engine, user| {
@@ -274,137 +125,6 @@ fn django_finds_an_empty_session_instead_of_its_database_copy() {
 }
 
 #[test]
-fn logout_holds_while_another_request_regenerates_the_id() {
-    let mut app = TestApp::new("late-logout-moves");
-    let finish = |app: &mut TestApp, mut request: RedisClient, new: &str, user| {
-        let reply = request.call(&["SETEX", new, "1440", &php_login(user, "")]);
-        assert!(
-            reply.starts_with(REFUSED) && !app.has(new),
-            "{user}: {reply}"
-        );
-    };
-
-    // The logout empties the session, which the slow request then deletes.
-    let (old, new) = (app.log_in(&php_login(1, "")), new_key());
-    let mut request = app.open(&old);
-    assert_eq!(app.page(&old, "page|i:1;"), OK);
-    assert_eq!(request.call(&["DEL", &old]), ":1\r\n");
-    let request = app.open(&new);
-    finish(&mut app, request, &new, 1);
-
-    // The browser logs out with its old cookie.
-    let (old, new) = (app.log_in(&php_login(2, "")), new_key());
-    assert_eq!(app.open(&old).call(&["DEL", &old]), ":1\r\n");
-    let request = app.open(&new);
-    assert_eq!(app.open(&old).call(&["DEL", &old]), ":0\r\n");
-    finish(&mut app, request, &new, 2);
-
-    // The request regenerates its ID twice.
-    let (old, second, new) = (app.log_in(&php_login(3, "")), new_key(), new_key());
-    assert_eq!(app.open(&old).call(&["DEL", &old]), ":1\r\n");
-    let mut request = app.open(&second);
-    app.revoke("3");
-    assert_eq!(request.call(&["DEL", &second]), ":0\r\n");
-    let request = app.open(&new);
-    finish(&mut app, request, &new, 3);
-}
-
-#[test]
-fn logout_holds_if_another_tab_has_saved_the_old_key_of_a_moving_login() {
-    let mut app = TestApp::new("late-logout-tab");
-    let login = php_login(1, "");
-    let (old, new) = (app.log_in(&login), new_key());
-    assert_eq!(app.open(&old).call(&["DEL", &old]), ":1\r\n");
-    let mut request = app.open(&new);
-    assert_eq!(app.page(&old, "page|i:1;"), OK);
-    assert_eq!(app.open(&old).call(&["DEL", &old]), ":1\r\n");
-    let reply = request.call(&["SETEX", &new, "1440", &login]);
-    assert!(reply.starts_with(REFUSED) && !app.has(&new), "{reply}");
-
-    // A real login deletes that key in the same way.
-    assert_eq!(app.page(&old, "page|i:2;"), OK);
-    assert_eq!(app.open(&old).call(&["DEL", &old]), ":1\r\n");
-    app.log_in(&login);
-}
-
-#[test]
-fn logout_in_any_style_holds_after_a_slow_request_has_deleted_the_old_key() {
-    let mut app = TestApp::new("late-logout-styles");
-    // With `session.use_strict_mode`, PHP replaces an ID that doesn't exist.
-    for (user, is_strict, deletes) in [(1, false, false), (2, true, false), (3, true, true)] {
-        let login = php_login(user, "");
-        let (old, new) = (app.log_in(&login), new_key());
-        assert_eq!(app.open(&old).call(&["DEL", &old]), ":1\r\n");
-        let deleted_ms = Clock::system().wall_ms();
-        let mut request = app.open(&new);
-        wait_until("the request is slow", || {
-            Clock::system().wall_ms() > deleted_ms + SLOW_REQUEST_MS
-        });
-        let mut logout = node().redis_as(&app.key);
-        assert_eq!(logout.call(&["EXISTS", &old]), ":0\r\n");
-        let key = if is_strict { new_key() } else { old };
-        assert_eq!(logout.call(&["GET", &key]), NIL);
-        if deletes {
-            assert_eq!(logout.call(&["DEL", &key]), ":0\r\n")
-        } else {
-            assert_eq!(logout.call(&["SETEX", &key, "1440", ""]), OK)
-        }
-        let reply = request.call(&["SETEX", &new, "1440", &login]);
-        assert!(reply.starts_with(REFUSED) && !app.has(&new), "{reply}");
-    }
-}
-
-#[test]
-fn revocation_holds_if_a_reconnect_stalls() {
-    let mut app = TestApp::new("late-stall");
-    let pass = |ms: u64| {
-        let end_ms = Clock::system().wall_ms() + ms;
-        wait_until("the time has passed", || Clock::system().wall_ms() > end_ms);
-    };
-    for (user, stalled_step) in [(1, 0), (2, 1)] {
-        let login = php_login(user, "");
-        let (old, unused, new) = (app.log_in(&login), new_key(), new_key());
-        let reconnect = |step| pass(if step == stalled_step { STALL_MS } else { 0 });
-        assert_eq!(app.open(&old).call(&["DEL", &old]), ":1\r\n");
-        reconnect(0);
-        let mut request = app.open(&unused);
-        pass(SLOW_REQUEST_MS);
-        app.revoke(&user.to_string());
-        assert_eq!(request.call(&["DEL", &unused]), ":0\r\n");
-        reconnect(1);
-        let reply = app.page(&new, &login);
-        assert!(reply.starts_with(REFUSED) && !app.has(&new), "{reply}");
-    }
-}
-
-#[test]
-fn other_users_do_not_hide_a_request_that_regenerates_its_id() {
-    let mut app = TestApp::new("late-other-users");
-    let bystander = app.log_in(&php_login(9, ""));
-    for (user, regenerates_twice) in [(1, false), (2, true)] {
-        let login = php_login(user, "");
-        let (old, visitor, mut new) = (app.log_in(&login), new_key(), new_key());
-        assert_eq!(app.page(&visitor, "page|i:1;"), OK);
-        assert_eq!(app.open(&old).call(&["DEL", &old]), ":1\r\n");
-        assert_eq!(
-            app.page(&bystander, &php_login(9, &format!("page|i:{user};"))),
-            OK
-        );
-        assert_eq!(app.open(&visitor).call(&["DEL", &visitor]), ":1\r\n");
-        let mut request = app.open(&new);
-        app.revoke(&user.to_string());
-        if regenerates_twice {
-            assert_eq!(request.call(&["DEL", &new]), ":0\r\n");
-            new = new_key();
-            request = app.open(&new);
-        }
-        let reply = request.call(&["SETEX", &new, "1440", &login]);
-        assert!(reply.starts_with(REFUSED) && !app.has(&new), "{reply}");
-    }
-    assert!(app.has(&bystander));
-}
-
-#[test]
 fn logout_spares_another_device_that_regenerates_its_id() {
     let mut app = TestApp::new("late-spares-device");
     let login = php_login(1, "");
@@ -421,13 +141,248 @@ fn logout_spares_another_device_that_regenerates_its_id() {
     assert!(app.has(&new));
 }
 
+/// Returns a cluster time that is later than the start of every existing session.
+fn next_millisecond() -> String {
+    let now = || node().get("/v1/revocations").json_string("/now");
+    let first = now();
+    wait_until("the clock advances", || now() > first);
+    now()
+}
+
+/// The commands that save a login and a logout under `key`, and read it.
+fn commands(key: &str, marker: &str, user: &str) -> [String; 3] {
+    let save = |user: &str| format!("SET {key} {{{marker}{user}}} EX 600");
+    [save(&format!(",{user}")), save(""), format!("GET {key}")]
+}
+
+fn express(key: &str, user: &str) -> [String; 3] {
+    let user = format!(r#""passport":{{"user":"{user}"}}"#);
+    commands(key, r#""cookie":{"originalMaxAge":1,"path":"/"}"#, &user)
+}
+
 #[test]
-fn login_that_follows_a_move_belongs_to_another_device() {
-    let mut app = TestApp::new("late-two-devices");
-    let login = php_login(7, "__ci_last_regenerate|i:1;");
-    let old = app.log_in(&login);
-    assert_eq!(app.page(&old, &login), OK);
-    let [moved, other_device] = [(); 2].map(|()| app.log_in(&login));
-    app.assert_replies(&[(&format!("DEL {other_device}"), ":1")]);
-    assert!(app.has(&old) && app.has(&moved));
+fn logout_that_keeps_its_key_blocks_a_save_until_a_read_explains_it() {
+    let mut app = TestApp::new("late-keeps-key");
+    let key = new_key();
+    let [login, logout, read] = express(&key, "ada");
+    app.assert_replies(&[(&login, OK), (&logout, OK), (&login, OK)]);
+    assert_eq!(app.explain(&key)["last_dropped_reason"], "not_read");
+    assert!(!app.redis.run(&read).contains("ada"));
+    app.assert_replies(&[(&login, OK)]);
+    assert!(app.redis.run(&read).contains("ada"));
+}
+
+#[test]
+fn flask_logout_holds_unless_a_read_has_no_save() {
+    let mut app = TestApp::new("late-flask");
+    let [login, logout, read] = commands(&new_key(), r#""_permanent":true"#, r#""_user_id":"ada""#);
+    app.assert_replies(&[(&login, OK), (&logout, OK)]);
+    // Each page saves the unchanged session, and then a slow page saves the login.
+    for _ in 0..3 {
+        assert!(!app.redis.run(&read).contains("ada"));
+        app.assert_replies(&[(&logout, OK), (&login, OK)]);
+    }
+    assert!(!app.redis.run(&read).contains("ada"));
+    app.assert_replies(&[(&login, OK)]);
+    assert!(app.redis.run(&read).contains("ada"));
+}
+
+#[test]
+fn configured_quarantine_applies_to_logouts() {
+    let mut app = TestApp::new("late-strict");
+    app.set_fields(&json!({"quarantine_ms": 2_000}));
+    let key = new_key();
+    let [login, logout, read] = express(&key, "ada");
+    app.assert_replies(&[(&login, OK), (&logout, OK), (&read, "$"), (&login, REFUSED)]);
+    assert_eq!(app.explain(&key)["last_dropped_reason"], "quarantine");
+    wait_until("a real login succeeds", || {
+        app.redis.run(&read);
+        app.redis.run(&login) == OK
+    });
+    assert!(app.redis.run(&read).contains("ada"));
+}
+
+#[test]
+fn slow_page_keeps_its_login_only_if_the_user_has_a_newer_one() {
+    let mut app = TestApp::new("late-rotation");
+    for (user, changes_key, is_revoked) in
+        [("a", false, false), ("b", true, false), ("c", true, true)]
+    {
+        let (other_device, old) = (new_key(), new_key());
+        let [save, ..] = express(&old, user);
+        let log_in = || express(&new_key(), user)[0].clone();
+        let earlier_login = &express(&other_device, user)[0];
+        app.assert_replies(&[
+            (earlier_login, OK),
+            (&save, OK),
+            (&format!("DEL {old}"), ":1"),
+        ]);
+        if is_revoked {
+            app.revoke(user);
+        }
+        if changes_key {
+            wait_until("the user can log in", || app.redis.run(&log_in()) == OK);
+        }
+        app.assert_replies(&[(&save, OK)]);
+        assert_eq!(app.has(&old), changes_key && !is_revoked, "{user}");
+    }
+}
+
+#[test]
+fn expiry_and_anonymous_deletions_block_nothing() {
+    let mut app = TestApp::new("late-ordinary");
+    let (login, key) = (php_login(1, ""), new_key());
+    assert_eq!(app.open(&key).call(&["SETEX", &key, "1440", &login]), OK);
+    let mut slow = app.open(&key);
+    app.assert_replies(&[(&format!("PEXPIRE {key} 1"), ":1")]);
+    wait_until("the session expires", || !app.has(&key));
+    assert_eq!(slow.call(&["SET", &key, &login, "EX", "1440", "XX"]), NIL);
+    assert_eq!(slow.call(&["SETEX", &key, "1440", &login]), OK);
+    assert!(app.has(&key));
+
+    let key = new_key();
+    let [_, visitor, _] = express(&key, "");
+    app.assert_replies(&[
+        (&visitor, OK),
+        (&format!("DEL {key}"), ":1"),
+        (&visitor, OK),
+    ]);
+    assert!(app.has(&key));
+}
+
+#[test]
+fn php_logout_blocks_only_the_requests_that_read_the_login() {
+    let mut app = TestApp::new("late-php-logout");
+    let login = php_login(1, "");
+    let key = app.log_in(&login);
+    let mut slow = app.open(&key);
+    assert_eq!(app.open(&key).call(&["DEL", &key]), ":1\r\n");
+    assert!(!app.has(&key));
+    assert_eq!(slow.call(&["SETEX", &key, "1440", &login]), OK);
+    assert!(!app.has(&key));
+    assert_eq!(app.page(&key, &login), OK);
+    assert!(app.has(&key));
+}
+
+#[test]
+fn second_tab_does_not_disturb_a_page_that_regenerates_its_id() {
+    let mut app = TestApp::new("late-second-tab");
+    let login = php_login(1, "");
+    let (old, new) = (app.log_in(&login), new_key());
+    assert_eq!(app.open(&old).call(&["DEL", &old]), ":1\r\n");
+    let mut request = app.open(&new);
+    assert_eq!(app.page(&old, "page|i:1;"), OK);
+    assert_eq!(app.open(&old).call(&["DEL", &old]), ":1\r\n");
+    assert_eq!(request.call(&["SETEX", &new, "1440", &login]), OK);
+    assert!(app.has(&new));
+}
+
+#[test]
+fn revoked_php_request_fails_at_its_next_step() {
+    let mut app = TestApp::new("late-regenerates");
+    // phpredis closes the old key first. Laravel can save the new key without that.
+    for (user, step) in (1..).zip(["DEL", "SETEX", "new key"]) {
+        let login = php_login(user, "");
+        let (old, new) = (app.log_in(&login), new_key());
+        let mut request = app.open(&old);
+        assert_eq!(app.revoke(&user.to_string())["revoked"], 1);
+        let reply = match step {
+            "DEL" => request.call(&["DEL", &old]),
+            "SETEX" => request.call(&["SETEX", &old, "1440", &login]),
+            _ => request.call(&["SETEX", &new, "1440", &login]),
+        };
+        assert!(reply.starts_with(REFUSED), "{step}: {reply}");
+        assert!(!app.has(&old) && !app.has(&new));
+        // The browser's next request finds no session, so it can log in.
+        assert_eq!(app.open(&old).call(&["DEL", &old]), ":0\r\n");
+        app.log_in(&login);
+    }
+}
+
+#[test]
+fn every_selector_reaches_a_php_login_between_two_keys() {
+    let mut app = TestApp::new("late-between");
+    app.set_fields(&json!({"user": ["user_id"], "tag": ["org=org"]}));
+    let bystander = php_login(99, "org|i:99;");
+    let mut user = 0;
+    for close in ["DEL", "SETEX"] {
+        for kind in ["user", "tag", "session", "time", "application"] {
+            user += 1;
+            let login = php_login(user, &format!("org|i:{user};"));
+            let (old, new, other) = (app.log_in(&login), new_key(), new_key());
+            match close {
+                "DEL" if kind == "session" => continue,
+                "DEL" => assert_eq!(app.open(&old).call(&["DEL", &old]), ":1\r\n"),
+                _ => assert_eq!(app.page(&old, &login), OK),
+            }
+            let (mut request, mut other_request) = (app.open(&new), app.open(&other));
+            app.revoke_selected(&match kind {
+                "user" => json!({"user_id": user.to_string()}),
+                "tag" => json!({"tag": format!("org:{user}")}),
+                "session" => json!({"session_token": old}),
+                "time" => json!({"user_id": user.to_string(), "issued_before": next_millisecond()}),
+                _ => json!({"application": app.name}),
+            });
+            let reply = request.call(&["SETEX", &new, "1440", &login]);
+            assert!(reply.starts_with(REFUSED), "{close} {kind}: {reply}");
+            assert!(!app.has(&new));
+            let reply = other_request.call(&["SETEX", &other, "1440", &bystander]);
+            assert_eq!(
+                reply == OK,
+                kind != "application",
+                "{close} {kind}: {reply}"
+            );
+        }
+    }
+}
+
+#[test]
+fn revoked_login_cannot_change_its_key_outside_of_php() {
+    let mut app = TestApp::new("late-other-frameworks");
+    let (old, new) = (new_key(), new_key());
+    app.assert_replies(&[(&express(&old, "ada")[0], OK)]);
+    app.revoke("ada");
+    app.assert_replies(&[
+        (&format!("GET {old}"), NIL),
+        (&format!("DEL {old}"), REFUSED),
+    ]);
+    // A clean-up of several keys isn't a change of keys.
+    app.assert_replies(&[(&format!("DEL {old} {new}"), ":0")]);
+
+    // The revocation arrives between the deletion and the save.
+    let old = new_key();
+    app.assert_replies(&[
+        (&express(&old, "bob")[0], OK),
+        (&format!("DEL {old}"), ":1"),
+    ]);
+    assert_eq!(app.revoke("bob")["revoked"], 0);
+    let [save, ..] = express(&new, "bob");
+    app.assert_replies(&[(&save, REFUSED), (&express(&new_key(), "cyd")[0], OK)]);
+    wait_until("a real login succeeds", || app.redis.run(&save) == OK);
+}
+
+#[test]
+fn lock_on_a_revoked_session_is_released_when_its_request_exits() {
+    let mut app = TestApp::new("late-lock");
+    for (user, saves) in [(1, true), (2, false)] {
+        let login = php_login(user, "");
+        let key = app.log_in(&login);
+        let lock = format!("{key}:lock");
+        let mut request = node().redis_as(&app.key);
+        assert_eq!(request.call(&["SET", &lock, "1", "NX", "EX", "300"]), OK);
+        request.call(&["GET", &key]);
+        app.revoke(&user.to_string());
+        if saves {
+            assert!(
+                request
+                    .call(&["SETEX", &key, "1440", &login])
+                    .starts_with(REFUSED)
+            );
+        } else {
+            assert_eq!(request.call(&["EXPIRE", &key, "1440"]), ":0\r\n");
+        }
+        assert!(app.has(&lock));
+        drop(request);
+        wait_until("the lock is released", || !app.has(&lock));
+    }
 }

@@ -156,7 +156,7 @@ fn returned_login_is_reported_after_it_ends_until_the_settings_change() {
 #[test]
 fn actix_identity_needs_no_settings() {
     let mut app = TestApp::new("actix");
-    for ending in [Some("DEL KEY"), None, Some("SET KEY {} XX EX 600")] {
+    for ending in [None, Some("DEL KEY"), Some("SET KEY {} XX EX 600")] {
         let key = new_key();
         let save = |condition| {
             format!(r#"SET {key} {{"actix_identity.user_id":"\"ada\""}} {condition} EX 600"#)

@@ -598,6 +598,7 @@ impl Generator<'_> {
                 resets_new_key_at_login: false,
                 has_no_logins: self.one_in_at_27(4).then(|| self.one_in(2)),
                 tag_fields: None,
+                resets_quarantine: false,
             },
         }
     }

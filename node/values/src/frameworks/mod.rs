@@ -60,6 +60,7 @@ pub(crate) fn inspect(format: Format, mut fields: Fields) -> Inspection {
         user: user.into_option(),
         status,
         is_remembered,
+        saves_once_per_read: framework == Framework::Flask,
         is_session_format: is_session_format(framework, &fields),
     }
 }

@@ -37,8 +37,11 @@ pub struct KeysView {
     pub has_more_shapes: bool,
     /// Patterns for the sampled keys that don't appear to be sessions.
     pub proposed_plain: NonSessionKeysView,
-    /// How long the key of an ended login is quarantined, or 0 if it isn't.
+    /// How long the key of a revoked login is quarantined, or 0 if it isn't.
     pub quarantine_ms: u64,
+    /// Whether the quarantine has been set, and therefore applies to logouts too.
+    #[serde(default)]
+    pub quarantines_logouts: bool,
     /// In a dry run, how the new patterns would affect the stored keys.
     pub moves: Option<KeyMovesView>,
 }
@@ -225,6 +228,7 @@ async fn build_view(call: &Call, application: &str) -> Result<FieldsView, Proble
             exceptions: survey.plain_exceptions,
         },
         quarantine_ms: state.quarantine_ms(application),
+        quarantines_logouts: state.configured_quarantine_ms(application) > Some(0),
         moves: None,
     };
     let names = survey.fields.into_iter().map(|field| FieldName {

@@ -4,7 +4,7 @@
 //! periodic cleanup visits the existing sessions in batches and gives each of them a deadline.
 //!
 //! A stored session that moves to a new key inherits its maximum age in
-//! `stored/src/closed_keys/max_age.rs`.
+//! `stored/src/closed_keys.rs`.
 
 use crate::State;
 use crate::apply::Entry;
@@ -90,6 +90,11 @@ impl State {
                 self.lower_max_age(&new, deadline);
             }
         }
+    }
+
+    /// Whether the session has limits that must follow its login to a new key.
+    pub fn has_limits_to_carry(&self, session: &Session) -> bool {
+        self.policy().session_max_age_ms.is_some() || !session.limits.is_empty()
     }
 
     /// Tells this node that a key was closed, so that it can recognize the login under a new key.

@@ -329,6 +329,7 @@ impl State {
     /// ID, and saves the new key only when the request ends.
     fn revoke_deleted_logins(&mut self, entry: Entry, record: &OperationRecord) {
         if let (Action::Revoke(_), Some(user)) = (&record.action, &record.selection.user_id)
+            && self.follows_moved_logins()
             && !self.indexes.stored_tombstones.is_empty()
         {
             for login in self.just_deleted_logins(user, entry.at) {

@@ -75,6 +75,9 @@ impl State {
             if let Some(ms) = keys.quarantine_ms.filter(|_| needs_no_settings) {
                 store.has_no_quarantine = ms == 0;
             }
+            if keys.resets_quarantine {
+                (store.quarantine_ms, store.has_no_quarantine) = (0, false);
+            }
             store.has_no_logins = keys.has_no_logins.unwrap_or(store.has_no_logins);
             if old_protection != protection(store) {
                 store.behavior.dropped = None;

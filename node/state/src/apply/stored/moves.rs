@@ -1,5 +1,5 @@
-//! Logins that an application moves from key to key. A logout ends the earlier keys too, and a
-//! revocation also reaches a login that is between two keys.
+//! The rules of level 27 for logins that an application moves from key to key. Only replayed log
+//! entries and clusters in the middle of an upgrade use them.
 
 use crate::State;
 use crate::apply::Entry;
@@ -12,6 +12,10 @@ use curfew_model::domain::{EndCause, LogIndex, Session, SessionEnd};
 use std::sync::Arc;
 
 impl State {
+    pub(crate) fn follows_moved_logins(&self) -> bool {
+        self.needs_no_store_settings() && !self.drops_only_on_evidence()
+    }
+
     /// Returns the start index of the login's first session, if the save leaves its previous key active.
     pub(super) fn first_rev(&self, put: &StoreSession) -> Option<LogIndex> {
         let moved = put.metadata.moved_from?;
@@ -33,7 +37,7 @@ impl State {
         else {
             return;
         };
-        if end.index != self.last_applied {
+        if end.index != self.last_applied || !self.follows_moved_logins() {
             return;
         }
         let earlier: Vec<_> = self
@@ -59,7 +63,7 @@ impl State {
     pub(crate) fn revoke_again(&mut self, entry: Entry, session: &Session) {
         if let Some(mut key) = session.stored_key
             && session.ended.is_some()
-            && self.needs_no_store_settings()
+            && self.follows_moved_logins()
         {
             key.metadata.revoked_again_at = entry.index;
             self.update_stored_key(session, key);
@@ -71,7 +75,7 @@ impl State {
         let is_covered = |store: &&Arc<ApplicationStore>| {
             application.is_none_or(|name| name == store.application)
                 && store.behavior.login_ended_at.is_some()
-                && self.needs_no_store_settings()
+                && self.follows_moved_logins()
         };
         let stores: Vec<_> = self
             .tables

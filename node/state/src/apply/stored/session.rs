@@ -12,14 +12,13 @@ use crate::queries::late_saves::key_record;
 use crate::rows::{SessionData, StoredOutcome};
 use crate::{PUT_AGE_MAX_MS, State};
 use curfew_model::command::{
-    CACHED_OUTCOMES_MAX, CloseKind, ClosedKey, EndStoredSession, Event, Outcome, PutCondition,
-    PutData, Rejection, RemoveCondition, RenewStoredSession, RequestedLifetime, SaveOutcome, Start,
-    StoreSession, ValueError,
+    CACHED_OUTCOMES_MAX, ClosedKey, EndStoredSession, Outcome, PutCondition, PutData, Rejection,
+    RemoveCondition, RenewStoredSession, RequestedLifetime, SaveOutcome, Start, StoreSession,
+    ValueError,
 };
 use curfew_model::domain::{
-    DropReason, EndCause, EndReason, ExpiryDetails, KeyMetadata, LogIndex, ProviderLink,
-    RevocationDetails, Session, SessionEnd, SessionId, SessionWriter, StateLimit, StoredSessionKey,
-    TokenHash,
+    EndCause, EndReason, ExpiryDetails, KeyMetadata, LogIndex, ProviderLink, RevocationDetails,
+    Session, SessionEnd, SessionId, SessionWriter, StateLimit, StoredSessionKey, TokenHash,
 };
 use std::sync::Arc;
 
@@ -140,11 +139,7 @@ impl State {
         let may_move = put.condition != PutCondition::Import
             && put.writer == SessionWriter::ReadsBeforeWrite
             && put.user_id.is_some();
-        let kind = (put.metadata.likely_move()).map_or(CloseKind::Ordinary, |_| CloseKind::Moved);
-        let logout = (existing.as_deref())
-            .filter(|old| old.user_id.is_some() && put.user_id.is_none())
-            .filter(|old| key_record(old).writer == SessionWriter::ReadsBeforeWrite)
-            .map(|old| ClosedKey::new(old, false));
+        let answered_reads = self.tombstones_awaiting_save(&put.token, &put.client_id, entry.at);
         let (rev, version) = match existing {
             Some(existing) if existing.user_id == put.user_id => (
                 existing.rev,
@@ -166,17 +161,25 @@ impl State {
         if let Some((id, _)) = record {
             self.remove_non_session_value(id);
         }
-        if let Some(key) = logout {
-            let kind = CloseKind::Ended;
-            self.announce_closed_key(ClosedKey { kind, ..key });
+        for tombstone in answered_reads {
+            self.count_save(tombstone.rev);
         }
-        if let Some(session) = may_move.then(|| self.session_by_rev(rev)).flatten() {
-            self.announce_closed_key(ClosedKey {
-                kind,
-                ..ClosedKey::new(&session, false)
-            });
+        if let Some(session) = may_move.then(|| self.session_by_rev(rev)).flatten()
+            && self.has_limits_to_carry(&session)
+        {
+            self.announce_closed_key(ClosedKey::new(&session, false));
         }
         Ok(SaveOutcome::decode(version))
+    }
+
+    /// Records that a save has followed one of the reads since a logout.
+    fn count_save(&mut self, rev: LogIndex) {
+        // A new session may have displaced the tombstone.
+        if let Some(tombstone) = self.session_by_rev(rev) {
+            let mut key = key_record(&tombstone);
+            key.metadata.unsaved_reads = (key.metadata.unsaved_reads).map(|count| count - 1);
+            self.update_stored_key(&tombstone, key);
+        }
     }
 
     /// Returns the provider login of `existing` if it still applies after this write. It applies if
@@ -316,28 +319,23 @@ impl State {
         }
         if let Some(moved) = put.metadata.moved_from {
             self.finalize_session(entry, moved.rev);
-            self.ledger.emit(Event::KeyMoved(moved));
         }
-        let Some((tombstone, reason)) = self.blocking_tombstone(existing, put) else {
+        let Some(late) = self.late_save(existing, put, entry.at) else {
             return Ok(None);
         };
-        if self.counts_dropped_saves() {
+        if !self.counts_dropped_saves() {
+            self.refresh_newest_tombstone(entry, put);
+        } else if let Some(tombstone) = late.tombstone {
             let mut key = key_record(&tombstone);
             key.rejected_at = Some(entry.at);
             key.metadata.dropped_writes = key.metadata.dropped_writes.saturating_add(1);
-            key.metadata.drop_reason = self.observes_applications().then_some(reason);
-            self.update_stored_key(&tombstone, key);
-            self.observe_dropped_save(entry, &tombstone, reason);
-        } else {
-            self.refresh_newest_tombstone(entry, put);
+            key.metadata.drop_reason = self.observes_applications().then_some(late.reason);
+            if tombstone.ended.is_some() {
+                self.update_stored_key(&tombstone, key);
+            }
+            self.observe_dropped_save(entry, &tombstone, late.reason);
         }
-        if reason == DropReason::StaleRead && tombstone.user_id.is_some() {
-            self.announce_closed_key(ClosedKey {
-                kind: CloseKind::Late,
-                ..ClosedKey::new(&tombstone, false)
-            });
-        }
-        Ok(Some(if self.may_drop_login(put, reason) {
+        Ok(Some(if late.fails {
             SaveOutcome::Refused
         } else {
             SaveOutcome::NotSaved
@@ -449,6 +447,7 @@ impl State {
                 is_login_lock: put.metadata.is_login_lock,
                 first_rev,
                 copy: put.metadata.copy,
+                unsaved_reads: put.metadata.saves_once_per_read.then_some(0),
                 ..KeyMetadata::default()
             },
         };
@@ -565,6 +564,7 @@ impl State {
         key.metadata.is_unreadable = put.metadata.is_unreadable;
         key.metadata.value_digest = put.metadata.value_digest;
         key.metadata.copy = put.metadata.copy.or(key.metadata.copy);
+        key.metadata.unsaved_reads = put.metadata.saves_once_per_read.then_some(0);
         new.stored_key = Some(key);
         new.version = version_after_data_write(existing);
         if new.is_provisional != put.metadata.is_provisional {
@@ -647,20 +647,18 @@ impl State {
         token: &TokenHash,
         reader: Option<&str>,
     ) -> Outcome {
-        let is_empty = self.find_active_or_finalize(entry, token).is_none();
-        let ended: Vec<_> = self
+        let current = self.find_active_or_finalize(entry, token);
+        let tombstones: Vec<_> = self
             .sessions_by_token(token)
             .filter(|session| session.ended.is_some())
             .filter(|session| {
                 reader.is_none_or(|name| self.in_same_user_group(name, &session.client_id))
             })
-            .collect();
-        if let Some(login) = ended.iter().find(|session| session.user_id.is_some()) {
-            self.ledger.emit(Event::KeyRead(entry.index, login.rev));
-        }
-        let tombstones: Vec<_> = (ended.into_iter())
             .filter_map(|session| {
-                Some((self.key_after_read(&session, is_empty, entry.at)?, session))
+                Some((
+                    self.key_after_read(&session, current.as_deref(), entry.at)?,
+                    session,
+                ))
             })
             .collect();
         for (key, session) in &tombstones {
@@ -696,9 +694,9 @@ impl State {
             reason: Some(EndReason::Logout),
         };
         self.observe_deletion(entry, &session);
-        let data = self.session_data(session.rev);
-        if let Some(key) =
-            data.and_then(|data| ClosedKey::for_session(&session, &data.data.0, true))
+        if self.has_limits_to_carry(&session)
+            && let Some(data) = self.session_data(session.rev)
+            && let Some(key) = ClosedKey::for_session(&session, &data.data.0, true)
         {
             self.announce_closed_key(key);
         }

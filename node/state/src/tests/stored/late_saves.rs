@@ -3,7 +3,10 @@
 
 use super::sessions::{EXPRESS, GORILLA, LastRead, PHP, some_session};
 use crate::tests::*;
-use curfew_model::command::{EndStoredSession, MovedLogin, RemoveCondition};
+use curfew_model::command::{
+    Action, EndStoredSession, LISTED_SESSIONS_MAX, MovedLogin, Operation, PutCondition, Reach,
+    RemoveCondition, Selection,
+};
 
 impl TestEnv {
     pub(crate) fn delete_key(&mut self, key: u8) {
@@ -48,8 +51,9 @@ fn unreadable_value_inherits_previous_user() {
 }
 
 #[test]
-fn late_save_does_not_restore_deleted_anonymous_session() {
+fn configured_quarantine_protects_deleted_anonymous_session() {
     let mut env = TestEnv::at_newest_level();
+    env.set_key_rules(Some(2 * SECOND), None);
     for (key, writer) in [(1, EXPRESS), (2, PHP)] {
         env.put(writer, LastRead::default(), key, "", "hidden login");
         let stale_read = env.read_key(key);
@@ -131,7 +135,7 @@ fn tombstone_outlasts_the_copy_in_the_applications_database() {
 }
 
 #[test]
-fn revocation_stops_a_guessed_move_that_was_proposed_before_it() {
+fn revocation_stops_a_move_that_was_proposed_before_it() {
     for is_revoked in [false, true] {
         let mut env = TestEnv::at_newest_level();
         env.put(PHP, LastRead::default(), 1, "ann", "login");
@@ -139,10 +143,8 @@ fn revocation_stops_a_guessed_move_that_was_proposed_before_it() {
         let mut put = env.build_put(PHP, LastRead::default(), 2, "ann", "login");
         put.metadata.moved_from = Some(MovedLogin {
             rev,
-            since: rev + 1,
-            is_same_login: false,
-            is_guess: true,
-            closed_at: 0,
+            since: rev,
+            ..MovedLogin::default()
         });
         if is_revoked {
             env.revoke_user("ann", None);
@@ -150,4 +152,52 @@ fn revocation_stops_a_guessed_move_that_was_proposed_before_it() {
         env.run(Command::StoreSession(put));
         assert_eq!(env.lookup(2).is_none(), is_revoked);
     }
+}
+
+#[test]
+fn rename_cannot_escape_an_unfinished_revocation() {
+    let mut env = TestEnv::at_newest_level();
+    let sessions = u8::try_from(LISTED_SESSIONS_MAX + 2).unwrap();
+    for key in 1..=sessions {
+        let mut put = env.build_put(
+            EXPRESS,
+            LastRead::default(),
+            key,
+            &format!("u{key}"),
+            "login",
+        );
+        put.metadata.tags = Some(vec!["org:acme".to_owned()]);
+        env.apply_put(put);
+    }
+    let rev = env.state.last_applied();
+    env.run(Command::StartOperation(Box::new(Operation {
+        selection: Selection {
+            tag: Some("org:acme".to_owned()),
+            ..Selection::all(Reach::All)
+        },
+        action: Action::Revoke(None),
+        by: "root".to_owned(),
+        request: None,
+        replacement: None,
+    })));
+    assert!(env.lookup(sessions).is_some());
+    env.delete_key(sessions);
+    assert!(
+        env.state
+            .is_late_deletion((&token(sessions), "shop"), None, env.now)
+    );
+    let mut put = env.build_put(
+        EXPRESS,
+        LastRead::default(),
+        0,
+        &format!("u{sessions}"),
+        "login",
+    );
+    put.condition = PutCondition::Moved;
+    put.metadata.moved_from = Some(MovedLogin {
+        rev,
+        ..MovedLogin::default()
+    });
+    env.run(Command::StoreSession(put));
+    assert_eq!(env.lookup(0), None);
 }

@@ -17,9 +17,15 @@ impl TestEnv {
         env
     }
 
-    fn with_quarantine_off() -> Self {
+    fn at_level_27() -> Self {
+        let mut env = Self::new();
+        env.run(Command::RaiseLevel(27));
+        env
+    }
+
+    fn with_quarantine(ms: u64) -> Self {
         let mut env = Self::at_newest_level();
-        env.set_key_rules(Some(0), None);
+        env.set_key_rules(Some(ms), None);
         env
     }
 
@@ -114,8 +120,10 @@ fn reads_of_revoked_key_append_at_most_two_log_entries() {
 fn quarantine_blocks_late_save_after_logout_that_keeps_key() {
     for (mut env, expected) in [
         (TestEnv::at_level_26(), "stored"),
-        (TestEnv::with_quarantine_off(), "stored"),
-        (TestEnv::at_newest_level(), "quarantine"),
+        (TestEnv::at_level_27(), "quarantine"),
+        (TestEnv::at_newest_level(), "stored"),
+        (TestEnv::with_quarantine(0), "stored"),
+        (TestEnv::with_quarantine(QUARANTINE_MS), "quarantine"),
     ] {
         env.read_and_save(EXPRESS, "ann");
         env.read_and_save(EXPRESS, "");
@@ -276,7 +284,7 @@ fn deleting_login_does_not_reset_logout_keeps_key() {
 
 #[test]
 fn quarantine_blocks_php_relogin_if_user_path_has_condition() {
-    let mut env = TestEnv::at_newest_level();
+    let mut env = TestEnv::with_quarantine(QUARANTINE_MS);
     env.run(Command::SetFields(SetFields {
         application: "shop".to_owned(),
         user: Some(vec!["currentUser if loginOk".to_owned()]),

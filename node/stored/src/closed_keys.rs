@@ -1,8 +1,37 @@
-//! Finds the login whose maximum age a new key inherits.
+//! Finds the PHP login whose maximum age and limits a new key inherits.
+//!
+//! `session_regenerate_id()` deletes or saves the old key, reconnects, reads the new key, and saves
+//! it when the request ends. Nothing but the user and the timing connects the two keys, and the second
+//! connection may reach a different node. Every node therefore learns about closed keys from the log,
+//! if their logins have such limits.
 
-use super::history::{Close, ClosedKeys, RECONNECT_MAX_MS, Read, closed_before, hash_owner};
-use curfew_model::command::CloseKind;
+use crate::recent_reads::Read;
+use curfew_model::command::{CloseKind, ClosedKey};
 use curfew_model::domain::LogIndex;
+use curfew_platform::clock::BootTime;
+use curfew_platform::memory;
+use curfew_state::REQUEST_DURATION_MAX_MS;
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
+/// The longest ordinary time between closing the old key and reading the new one.
+pub(crate) const RECONNECT_MAX_MS: u64 = 1_000;
+const CLOSED_MAX: usize = 1 << 18;
+
+#[derive(Clone, Copy)]
+struct Close {
+    index: LogIndex,
+    at: BootTime,
+    /// A hash of the application and the user, if any.
+    owner: u64,
+    rev: LogIndex,
+    is_deleted: bool,
+}
+
+/// The keys that PHP requests have recently closed, in log order.
+#[derive(Default)]
+pub(crate) struct ClosedKeys(Mutex<VecDeque<Close>>);
 
 /// The result of looking for the login that a new key continues.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -13,6 +42,25 @@ pub(crate) struct Continuation {
 }
 
 impl ClosedKeys {
+    pub(crate) fn push(&self, index: LogIndex, key: &ClosedKey, now: BootTime) {
+        if key.kind != CloseKind::Ordinary {
+            return;
+        }
+        let mut closed = self.0.lock();
+        let is_old = |close: &Close| now.ms_since(close.at) > REQUEST_DURATION_MAX_MS;
+        while closed.len() >= memory::scale(CLOSED_MAX) || closed.front().is_some_and(is_old) {
+            closed.pop_front();
+        }
+        let index = closed.back().map_or(index, |last| last.index.max(index));
+        closed.push_back(Close {
+            index,
+            at: now,
+            owner: hash_owner(&key.application, key.user_id.as_deref()),
+            rev: key.rev,
+            is_deleted: key.is_deleted,
+        });
+    }
+
     /// Finds the login that this user closed just before `opened` found the new key empty.
     /// `has_same_value` compares an active session with the value of the new key.
     pub(crate) fn find_login(
@@ -25,11 +73,10 @@ impl ClosedKeys {
         let user = hash_owner(application, Some(user_id));
         let anonymous = hash_owner(application, None);
         let (mut logins, login_page) = {
-            let closed = self.closed.lock();
+            let closed = self.0.lock();
             let end = closed.partition_point(|close| close.index < opened.index);
-            let recent = closed_before(&closed, opened, RECONNECT_MAX_MS)
-                .map(|(_, close)| close)
-                .filter(|close| !matches!(close.kind, CloseKind::Late | CloseKind::Ended));
+            let recent = (closed.range(..end).rev())
+                .take_while(|close| opened.at.ms_since(close.at) <= RECONNECT_MAX_MS);
             // A login page regenerates an anonymous key, and continues nothing from before that key.
             let pages = recent.clone().filter(|close| close.owner == anonymous);
             let login_page = pages.map(|close| close.rev).max();
@@ -61,11 +108,14 @@ impl ClosedKeys {
     }
 }
 
+fn hash_owner(application: &str, user_id: Option<&str>) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one((application, user_id))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::closed_keys::history::Found;
-    use curfew_model::command::ClosedKey;
+    use crate::recent_reads::Found;
     use curfew_platform::clock::Clock;
 
     /// The application, the user, the session's start index, and whether it was deleted.
