@@ -7,8 +7,8 @@ use crate::rules::*;
 use crate::values::may_remove;
 use std::collections::BTreeSet;
 
-/// Checks that a save never restores a session that ended after the caller read it, and that only
-/// such late saves are dropped.
+/// Checks that a save never restores a session that ended after the caller read it, unless the login
+/// has only changed its key, and that only such late saves are dropped.
 pub(crate) fn check_late_saves(history: &History, report: &mut Report) {
     let writes = possibly_applied_writes(history);
     let observed_saves = history.calls.iter().filter_map(|call| match call.response {
@@ -21,6 +21,7 @@ pub(crate) fn check_late_saves(history: &History, report: &mut Report) {
         let (Request::Save(key) | Request::Move(_, key)) = save.request else {
             continue;
         };
+        let may_be_stored = may_have_changed_key(key, read.index, save, &writes);
         let key = Key::Stored(key);
         let version = match (save.request, save.response) {
             (Request::Save(_), Response::Applied { count, .. }) => Some(count),
@@ -30,7 +31,10 @@ pub(crate) fn check_late_saves(history: &History, report: &mut Report) {
             let has_cause = key.may_be_cleared_between(read.index, save, &writes, history);
             report.require(has_cause, SAVE_DROPPED_WITHOUT_CAUSE, &[save]);
         }
-        if read.was_present && (key.is_set_by(save) || observed_saves.contains(number)) {
+        if read.was_present
+            && !may_be_stored
+            && (key.is_set_by(save) || observed_saves.contains(number))
+        {
             match writes_between(read.index, save, &writes).find(|write| key.is_cleared_by(write)) {
                 Some(removal) => report.require(false, LATE_SAVE_APPLIED, &[removal, save]),
                 // Version 1 starts a new session, so the one that the caller read must have ended.
@@ -38,6 +42,34 @@ pub(crate) fn check_late_saves(history: &History, report: &mut Report) {
             }
         }
     }
+}
+
+/// Returns whether the application may have deleted the key before any revocation, and then logged its
+/// user in again, between the entry `read` and `save`.
+fn may_have_changed_key(key: StoredKey, read: u64, save: &Call, writes: &[&Call]) -> bool {
+    let is_in = |write: &Call, after: u64, before: Option<u64>| {
+        let is_between = |index| after < index && before.is_none_or(|before| index < before);
+        !std::ptr::eq(write, save) && write.index().is_none_or(is_between)
+    };
+    let revoked_at = writes_between(read, save, writes)
+        .filter(|write| {
+            matches!(write.request, Request::Revoke(_)) && Key::Stored(key).is_cleared_by(write)
+        })
+        .filter_map(Call::index)
+        .min();
+    let deleted_at = (writes.iter())
+        .filter(|write| matches!(write.request, Request::Remove(from) | Request::Move(from, _) if from == key))
+        .filter(|write| is_in(write, read, revoked_at.or(save.index())))
+        .map(|write| write.index().unwrap_or(read + 1))
+        .min();
+    let is_login = |write: &Call| match write.request {
+        Request::Save(to) | Request::Move(_, to) => to.user == key.user,
+        Request::Start(session) => session.user == Some(key.user),
+        _ => false,
+    };
+    deleted_at.is_some_and(|deleted_at| {
+        (writes.iter()).any(|write| is_login(write) && is_in(write, deleted_at - 1, save.index()))
+    })
 }
 
 /// Checks that transactions fail if their watched key changed. An absent key has no version, so

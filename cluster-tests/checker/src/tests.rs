@@ -445,7 +445,7 @@ fn check_after_read(was_present: bool, steps: &[Step]) -> Vec<&'static str> {
 fn late_save_must_be_dropped() {
     let expected = [rules::LATE_SAVE_APPLIED];
     let save = |version| write(13, Request::Save(KEY), version);
-    for removal in [REVOKE, Request::Remove(KEY), Request::Move(KEY, OTHER_KEY)] {
+    for removal in [REVOKE, Request::Remove(KEY)] {
         assert_eq!(
             check_after_read(true, &[write(11, removal, 1), save(2)]),
             expected
@@ -462,6 +462,19 @@ fn late_save_must_be_dropped() {
             expected
         );
     }
+}
+
+#[test]
+fn late_save_may_be_stored_after_a_change_of_keys() {
+    let save = write(13, Request::Save(KEY), 1);
+    let login = write(12, Request::Save(OTHER_KEY), 1);
+    let renamed = write(11, Request::Move(KEY, OTHER_KEY), 2);
+    assert!(check_after_read(true, &[renamed, save]).is_empty());
+    assert!(check_after_read(true, &[write(11, Request::Remove(KEY), 1), login, save]).is_empty());
+    assert_eq!(
+        check_after_read(true, &[write(11, REVOKE, 1), login, save]),
+        [rules::LATE_SAVE_APPLIED]
+    );
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The context shared by all operations on stored sessions.
 
-use crate::recent_reads::RecentReads;
+use crate::requests::recent_reads::RecentReads;
 use crate::store::Store;
 use crate::transaction_draft::{ActiveSession, SessionDraft, TransactionDraft};
 use curfew_crypto::tokens::hash_session_key;

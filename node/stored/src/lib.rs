@@ -9,7 +9,6 @@
 #![forbid(unsafe_code)]
 
 mod classify;
-mod closed_keys;
 mod expiry;
 mod handle;
 mod hash;
@@ -18,11 +17,10 @@ mod key_conversion;
 mod list;
 mod non_session;
 mod read;
-mod recent_reads;
-mod regeneration;
 mod reindex;
 mod remove;
 mod rename;
+mod requests;
 mod store;
 pub mod survey;
 mod transaction;
@@ -33,8 +31,8 @@ mod write;
 pub use handle::{Lifetime, StoredSessions};
 pub use import::{ImportOutcome, ImportRun, ImportedValue};
 pub use list::ListedKey;
-pub use recent_reads::RecentReads;
 pub use reindex::reindex_while_leading;
+pub use requests::recent_reads::RecentReads;
 pub use store::Store;
 pub use transaction::WatchedKeys;
 pub use transaction_draft::StoredValue;

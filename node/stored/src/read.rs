@@ -1,7 +1,7 @@
 //! Reads the value under a key.
 
 use crate::handle::{StoredSessions, locked_key};
-use crate::recent_reads::{Found, Read};
+use crate::requests::recent_reads::{Found, Read};
 use crate::transaction_draft::StoredValue;
 use bytes::Bytes;
 use curfew_model::command::{ApplicationRead, Command};

@@ -1,7 +1,7 @@
 //! Deletes keys and revokes their stored sessions.
 
 use crate::handle::StoredSessions;
-use crate::recent_reads::Found;
+use crate::requests::recent_reads::Found;
 use curfew_model::command::{
     Command, EndStoredSession, Exclude, ExclusionTarget, NonSessionChange, RemoveCondition,
 };

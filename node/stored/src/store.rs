@@ -1,6 +1,6 @@
 //! What a node keeps in memory for all of its stored sessions.
 
-use crate::closed_keys::ClosedKeys;
+use crate::requests::closed_keys::ClosedKeys;
 use crate::{key_conversion, value_reader};
 use curfew_model::command::ClosedKey;
 use curfew_model::domain::{LogIndex, NonSessionPatterns, Session, TokenHash};

@@ -1,8 +1,8 @@
 //! Stores the value under a key.
 
-use crate::closed_keys::Continuation;
 use crate::handle::{Lifetime, StoredSessions, locked_key, wrong_application_error};
 use crate::non_session::NonSessionKey;
+use crate::requests::closed_keys::Continuation;
 use crate::transaction_draft::{ActiveSession, PendingValue};
 use crate::value_reader::value_reader;
 use crate::value_reader::{ParsedValue, ValueReader};

@@ -4,7 +4,7 @@
 //! else explains it. A revocation is known to be one, so its key stays closed until it is read after the
 //! *quarantine*: a real login reads its key first, but so does the redirect after a revocation.
 //!
-//! `revoked_logins.rs` follows a revoked login to a new key, and `stored/src/recent_reads.rs` records
+//! `revoked_logins.rs` follows a revoked login to a new key, and `stored/src/requests/recent_reads.rs` records
 //! what each connection has read.
 
 use crate::index::live_sessions::UserHash;

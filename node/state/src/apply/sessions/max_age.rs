@@ -4,7 +4,7 @@
 //! periodic cleanup visits the existing sessions in batches and gives each of them a deadline.
 //!
 //! A stored session that moves to a new key inherits its maximum age in
-//! `stored/src/closed_keys.rs`.
+//! `stored/src/requests/closed_keys.rs`.
 
 use crate::State;
 use crate::apply::Entry;

@@ -1,8 +1,8 @@
 //! Connects a PHP login's new key to what its request has read.
 
-use crate::closed_keys::{Continuation, RECONNECT_MAX_MS};
 use crate::handle::StoredSessions;
-use crate::recent_reads::{Found, Read};
+use crate::requests::closed_keys::{Continuation, RECONNECT_MAX_MS};
+use crate::requests::recent_reads::{Found, Read};
 use crate::transaction_draft::ActiveSession;
 use curfew_model::command::{CloseKind, ClosedKey, Command, MovedLogin};
 use curfew_model::domain::TokenHash;

@@ -5,7 +5,7 @@
 //! connection may reach a different node. Every node therefore learns about closed keys from the log,
 //! if their logins have such limits.
 
-use crate::recent_reads::Read;
+use crate::requests::recent_reads::Read;
 use curfew_model::command::{CloseKind, ClosedKey};
 use curfew_model::domain::LogIndex;
 use curfew_platform::clock::BootTime;
@@ -115,7 +115,7 @@ fn hash_owner(application: &str, user_id: Option<&str>) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::recent_reads::Found;
+    use crate::requests::recent_reads::Found;
     use curfew_platform::clock::Clock;
 
     /// The application, the user, the session's start index, and whether it was deleted.
