@@ -24,7 +24,11 @@ impl StoredSessions<'_> {
             return Ok(None);
         }
         let token = self.token(key)?;
-        let value = self.call.state().empty_value(&token, self.application());
+        let now = self.call.now();
+        let value = self
+            .call
+            .state()
+            .empty_value(&token, self.application(), now);
         Ok(value.map(|value| Bytes::copy_from_slice(&value)))
     }
 

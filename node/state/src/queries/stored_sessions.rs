@@ -78,12 +78,17 @@ impl State {
 
     /// Returns what a read of this missing key must find, so that the application doesn't load the
     /// ended login from its own database.
-    pub fn empty_value(&self, token: &TokenHash, client_id: &str) -> Option<[u8; 3]> {
-        Some(
-            self.last_login(token, client_id)?
-                .database_copy()?
-                .empty_value,
-        )
+    pub fn empty_value(
+        &self,
+        token: &TokenHash,
+        client_id: &str,
+        now: Timestamp,
+    ) -> Option<[u8; 3]> {
+        let login = self.last_login(token, client_id)?;
+        let copy = login.database_copy()?;
+        // A save that was dropped after a revocation has extended the copy.
+        let may_exist = now < copy.expires_at || self.revoked_at(&login, now).is_some();
+        may_exist.then_some(copy.empty_value)
     }
 
     /// Computes a stored session's lifetime from the requested TTL and the policy.

@@ -5,7 +5,7 @@ use super::sessions::{EXPRESS, GORILLA, LastRead, PHP, some_session};
 use crate::tests::*;
 use curfew_model::command::{
     Action, EndStoredSession, LISTED_SESSIONS_MAX, MovedLogin, Operation, PutCondition, Reach,
-    RemoveCondition, Selection,
+    RemoveCondition, RequestedLifetime, Selection,
 };
 
 impl TestEnv {
@@ -54,16 +54,21 @@ fn unreadable_value_inherits_previous_user() {
 fn configured_quarantine_protects_deleted_anonymous_session() {
     let mut env = TestEnv::at_newest_level();
     env.set_key_rules(Some(2 * SECOND), None);
+    let save = |env: &mut TestEnv, writer, read, key, value| {
+        let mut put = env.build_put(writer, read, key, "", value);
+        put.metadata.fields_version = env.state.fields_version("shop");
+        env.apply_put(put)
+    };
     for (key, writer) in [(1, EXPRESS), (2, PHP)] {
-        env.put(writer, LastRead::default(), key, "", "hidden login");
+        save(&mut env, writer, LastRead::default(), key, "hidden login");
         let stale_read = env.read_key(key);
         env.delete_key(key);
         env.read_key(key);
-        assert_eq!(env.put(writer, stale_read, key, "", "late"), 0);
+        assert_eq!(save(&mut env, writer, stale_read, key, "late"), 0);
         assert_eq!(env.dropped_writes(key), 1);
     }
     let next_page = env.read_key(2);
-    assert_eq!(env.put(PHP, next_page, 2, "", "form"), 1);
+    assert_eq!(save(&mut env, PHP, next_page, 2, "form"), 1);
     assert_eq!(env.state.revocations_after(0, LogIndex::MAX, 9), []);
     env.state.assert_consistent();
 }
@@ -130,7 +135,28 @@ fn tombstone_outlasts_the_copy_in_the_applications_database() {
     for (days, expected) in [(0, Some(empty_value)), (14, Some(empty_value)), (2, None)] {
         env.advance(days * DAY);
         env.delete_expired();
-        assert_eq!(env.state.empty_value(&token(1), "shop"), expected, "{days}");
+        assert_eq!(
+            env.state.empty_value(&token(1), "shop", env.now),
+            expected,
+            "{days}"
+        );
+    }
+}
+
+#[test]
+fn login_that_expires_with_its_copy_leaves_no_empty_session() {
+    for (copy_ms, has_copy) in [(0, false), (DAY, true)] {
+        let mut env = TestEnv::at_newest_level();
+        let mut login = env.build_put(EXPRESS, LastRead::default(), 1, "ann", "login");
+        login.lifetime = RequestedLifetime::Ms(MINUTE);
+        login.metadata.copy = Some(curfew_model::domain::DatabaseCopy {
+            expires_at: env.now.plus_ms(MINUTE + copy_ms),
+            empty_value: *b"{ }",
+        });
+        env.apply_put(login);
+        env.advance(2 * MINUTE);
+        let value = env.state.empty_value(&token(1), "shop", env.now);
+        assert_eq!(value.is_some(), has_copy);
     }
 }
 
