@@ -76,6 +76,9 @@ class Scenario:
 
     def expire(self, browser: Browser) -> None:
         """Shortens the TTL of the browser's session, and waits for its end."""
+        has_database_copy = self.deployment.configuration.has("cached_db")
+        if has_database_copy:
+            self.open(browser, "expire")
         key = self.deployment.recorder.containing(session_ids(browser.cookie))[-1].key
         store = self.deployment.store
         self.note("the TTL ends")
@@ -87,7 +90,8 @@ class Scenario:
                 return replies.readline().strip()
 
             until("the store accepts the password", lambda: send(f"AUTH {store.password}".encode()) == b"+OK")
-            until("the store shortens the TTL", lambda: send(b"PEXPIRE %s 100" % key).startswith(b":"))
+            if not has_database_copy:
+                until("the store shortens the TTL", lambda: send(b"PEXPIRE %s 100" % key).startswith(b":"))
             until("the session expires", lambda: send(b"PTTL %s" % key) == b":-2")
 
     def note(self, text: str) -> None:

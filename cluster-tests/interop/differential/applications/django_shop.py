@@ -44,6 +44,9 @@ def page(request: HttpRequest) -> HttpResponse:
                 auth.logout(request)
             case "renew":
                 request.session.cycle_key()
+            case "expire":
+                # Unlike a command to the store, this also shortens the lifetime of the row in the database.
+                request.session.set_expiry(1)
             case "password" if user.is_authenticated:
                 user.password = argument
                 user.save()
