@@ -11,7 +11,8 @@ use Symfony\Component\Security\Core\Authentication\Token\UsernamePasswordToken;
 use Symfony\Component\Security\Core\User\InMemoryUser;
 
 $handler = SessionHandlerFactory::createHandler(getenv('REDIS_URL'));
-$session = new Session(new NativeSessionStorage(['name' => 'session'], $handler));
+// Symfony stores a timestamp, so with lazy writes the clock would decide whether a page saves.
+$session = new Session(new NativeSessionStorage(['name' => 'session', 'lazy_write' => 0], $handler));
 $session->start();
 
 $user = fn () => unserialize($session->get('_security_main', 'N;'))?->getUserIdentifier();
