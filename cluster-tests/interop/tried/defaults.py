@@ -42,6 +42,7 @@ def check_logouts[A: Application](site: Site, start: Start[A]) -> A:
             assert not (is_undone and is_protected), "the cookie still works"
             if is_undone:
                 site.note("the slow request undid the logout, which is an accepted race")
+                site.allowed_findings.add("login_returned")
                 revoke(site, application)
         with site.check("a login right after a logout works"):
             browser = log_in(site, application)

@@ -32,6 +32,8 @@ class Mailbox(StreamRequestHandler):
 
 
 class Roundcube(Application):
+    # Its logout reuses the key, and its requests read the key again just before they save.
+    reread_undoes_logout = True
     other_accounts = ("bea",)
 
     def __init__(self, site: Site, store: Store) -> None:
