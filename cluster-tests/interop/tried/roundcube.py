@@ -34,7 +34,7 @@ class Mailbox(StreamRequestHandler):
 class Roundcube(Application):
     # Its logout reuses the key, and its requests read the key again just before they save.
     reread_undoes_logout = True
-    other_accounts = ("bea",)
+    other_accounts, hides_failed_saves = ("bea",), True
 
     def __init__(self, site: Site, store: Store) -> None:
         root = install.from_debian("roundcube-core", "roundcube-sqlite3", "dbconfig-no-thanks")
