@@ -26,6 +26,7 @@ SETTINGS = {
 class Icinga(Application):
     # Its requests reopen the session to save their copy.
     reread_undoes_logout = True
+
     def __init__(self, site: Site, store: Store) -> None:
         root, folder = php.relocate(install.from_debian("icingaweb2", "php-sqlite3")), site.new_folder()
         for name, text in SETTINGS.items():
