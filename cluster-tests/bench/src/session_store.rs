@@ -16,6 +16,8 @@ use test_support::redis::encode;
 pub(crate) const DATA_BYTES: usize = 500;
 /// redis-benchmark replaces this with a random 12-digit number.
 pub(crate) const RANDOM: &str = "__rand_int__";
+/// In seconds. Without a TTL, Curfew would store these values under non-session keys.
+pub(crate) const TTL: &str = "86400";
 /// A prime that spreads the writes over the sessions.
 const STRIDE: u64 = 7_919;
 const BENCHMARK_TIMEOUT: Duration = Duration::from_secs(60);
@@ -37,6 +39,8 @@ impl SessionStore<'_> {
                 "SET",
                 &session_key(&number),
                 &self.session_data(&number),
+                "EX",
+                TTL,
             ]) {
                 RedisReply::Simple(_) => Ok(None::<()>),
                 other => Err(BenchError::failed(format!("SET returned {other:?}"))),
@@ -75,7 +79,7 @@ impl SessionStore<'_> {
                 let index = writes.fetch_add(1, Ordering::Relaxed);
                 let key = session_key(&format!("{:012}", index * STRIDE % self.sessions));
                 let data = self.session_data(&format!("{}.{index}", trial.round));
-                let mut pipeline = encode(&["SET", &key, &data]);
+                let mut pipeline = encode(&["SET", &key, &data, "EX", TTL]);
                 let waits_for_replica = trial.side == Side::Peer;
                 if waits_for_replica {
                     pipeline.extend_from_slice(&wait);

@@ -41,6 +41,7 @@ PAGE = {"accept": "text/html"}
 
 
 class Apache(Application):
+    user_field = "s:*=r"
     other_accounts = ("bea",)
 
     def __init__(self, site: Site, store: Store, provider: Provider, encrypts: bool = False) -> None:

@@ -1,4 +1,4 @@
-"""The checks for every application of docs/use/tried.md, which starts with no field or late-save setting."""
+"""The checks for every application of docs/use/tried.md, which starts with no late-save setting."""
 
 import time
 from collections.abc import Callable
@@ -26,6 +26,8 @@ def try_out[A: Application](site: Site, start: Start[A], store: Store | None = N
 
 def check_logouts[A: Application](site: Site, start: Start[A]) -> A:
     application = start(site, relay.start(site, site.variables))
+    if application.user_field:
+        site.fields("--user", application.user_field)
     if application.keeps_session_id:
         site.allowed_findings.add("login_returned")
     if not application.has_user_id:

@@ -24,6 +24,7 @@ SETTINGS = {
 
 
 class Icinga(Application):
+    user_field = "user.localUsername"
     # Its requests reopen the session to save their copy.
     reread_undoes_logout = True
 

@@ -72,6 +72,8 @@ class Application(ABC):
     other_accounts: tuple[str, ...] = ()
     has_user_id = True
     """Whether the session contains a user ID that an operator could revoke."""
+    user_field: str | None = None
+    """The path of the user ID, if Curfew doesn't find it by default."""
     keeps_session_id = False
     can_log_out = True
     """Whether the logout ends the session in a way that Curfew can see."""

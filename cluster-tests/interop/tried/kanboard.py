@@ -20,6 +20,7 @@ $client = new Predis\\Client(getenv('REDIS_URL'), ['prefix' => 'PHPREDIS_SESSION
 
 
 class Kanboard(Application):
+    user_field = "user.id"
     account = "admin"
 
     def __init__(self, site: Site, store: Store) -> None:

@@ -22,6 +22,7 @@ $wgPasswordAttemptThrottle = [];
 
 
 class Wiki(Application):
+    user_field = "metadata.userName"
     account, other_accounts = "Ada", ("Bea",)
 
     def __init__(self, site: Site, store: Store) -> None:

@@ -17,6 +17,7 @@ backendtype="Test"
 
 
 class NagVis(Application):
+    user_field = "authCredentials.userId"
     keeps_session_id = True
     account = "admin"
 

@@ -18,6 +18,7 @@ $CONF['password_validation'] = [];
 
 
 class PostfixAdmin(Application):
+    user_field = "sessid.username"
     account = "ada@shop.example"
 
     def __init__(self, site: Site, store: Store) -> None:

@@ -30,6 +30,7 @@ ACCOUNTS = "<?php $config = ['staff' => ['exampleauth:UserPass', '{user}:{passwo
 
 
 class SimpleSaml(Application):
+    user_field = "authData.*.Attributes.uid.0"
     keeps_session_id = hides_failed_saves = True
 
     def __init__(self, site: Site, store: Store) -> None:

@@ -18,6 +18,7 @@ php_location = "{pages}"
 
 
 class Zoph(Application):
+    user_field = "user.fields.user_id"
     keeps_session_id = hides_failed_saves = True
     account = "admin"
 

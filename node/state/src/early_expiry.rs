@@ -97,7 +97,7 @@ impl State {
         if new.expires_at >= old.expires_at || !self.records_early_expiries() {
             return;
         }
-        let lifetime = |ttl_ms| self.stored_lifetime(ttl_ms, old.user_id.is_some());
+        let lifetime = |ttl_ms| self.renewed_lifetime(old, ttl_ms);
         let old_lifetime = lifetime(old_ttl_ms);
         let requested_ms = lifetime(new_ttl_ms).requested_ms;
         let remaining_ms = old_lifetime.remaining_ms(old.expires_at, entry.at);

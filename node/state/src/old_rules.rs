@@ -113,14 +113,21 @@ rules! {
     pub(crate) has_one_feed_dialect since 28;
     /// A logout blocks only the saves that are evidently late, and a revocation also stops a change of keys.
     pub drops_only_on_evidence since 28;
+    /// Only a recognized session has a guessed user or a capped lifetime.
+    pub classifies_values since 28;
     /// The previous release can no longer read the data.
     pub has_left_previous_release since 28;
 }
 
-/// Whether these levels recognize user IDs that older releases missed, so that the stored sessions
-/// must be parsed again.
-pub(crate) fn finds_more_users(added: &RangeInclusive<u32>) -> bool {
-    [21, 24, 27].iter().any(|level| added.contains(level))
+/// Whether these levels find other users than older releases did, so that the stored sessions must
+/// be parsed again.
+pub(crate) fn finds_other_users(added: &RangeInclusive<u32>) -> bool {
+    [21, 24, 27, 28].iter().any(|level| added.contains(level))
+}
+
+/// Whether these levels guess fewer users.
+pub(crate) fn narrows_guesses(added: &RangeInclusive<u32>) -> bool {
+    added.contains(&28)
 }
 
 /// Whether these levels separate the Redis databases.

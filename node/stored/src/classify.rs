@@ -2,10 +2,11 @@
 
 use crate::handle::StoredSessions;
 use crate::non_session::NonSessionKey;
+use crate::value_reader::{ParsedValue, ValueReader};
 use curfew_model::command::RequestedLifetime;
 use curfew_model::domain::TokenHash;
 use curfew_service::error::Problem;
-use curfew_values::is_credential_key;
+use curfew_values::Guess;
 
 impl StoredSessions<'_> {
     /// Returns the non-session key to write, unless the value is to be stored as a session.
@@ -20,7 +21,7 @@ impl StoredSessions<'_> {
         if current.is_some() && reader.is_non_session_key(key) {
             return Ok(current);
         }
-        if lifetime.ms().is_some() || is_credential_key(key) {
+        if lifetime.ms().is_some() {
             return Ok(None);
         }
         let token = self.token(key)?;
@@ -34,17 +35,36 @@ impl StoredSessions<'_> {
             && reader.is_record(
                 reader.patterns(),
                 key,
-                &reader.read(key, value, false).await?,
+                &reader.read(key, value, None).await?,
             );
         is_record.then(|| self.non_session_key(key)).transpose()
     }
 
-    /// Whether the key's session will have a TTL after a write with this lifetime.
-    pub(crate) fn has_ttl(
+    /// Parses a value that is about to be saved as a session.
+    pub(crate) async fn parse_save(
         self,
-        token: &TokenHash,
+        reader: &ValueReader,
+        (key, token): (&[u8], &TokenHash),
+        value: &[u8],
         lifetime: RequestedLifetime,
-    ) -> Result<bool, Problem> {
+    ) -> Result<ParsedValue, Problem> {
+        let mut parsed = reader.read(key, value, lifetime.ms()).await?;
+        // Below level 28, other nodes may guess from more fields. Changing their guess would end
+        // the login, so the reindex at that level does it.
+        if !reader.classifies_values
+            && (parsed.inspection.user.is_none() || parsed.guess.is_some())
+            && let Ok(Some(old)) = self.find_active(token)
+            && let Some(stored) = old.value.filter(|_| old.session.is_provisional)
+            && reader.read(key, &stored.value, None).await?.inspection.user != old.session.user_id
+        {
+            parsed.inspection.user.clone_from(&old.session.user_id);
+            parsed.guess = Some(Guess::default());
+        }
+        Ok(parsed)
+    }
+
+    /// Whether the key's session will have a TTL after a write with this lifetime.
+    fn has_ttl(self, token: &TokenHash, lifetime: RequestedLifetime) -> Result<bool, Problem> {
         if lifetime != RequestedLifetime::Keep {
             return Ok(lifetime.ms().is_some());
         }

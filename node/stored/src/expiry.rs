@@ -68,8 +68,7 @@ impl StoredSessions<'_> {
         self.renew(&current, lifetime).await
     }
 
-    /// Saves a value again as it gains or loses its TTL. That decides whether it is a session, and
-    /// whether its user is guessed.
+    /// Saves a value again as it gains or loses its TTL. That decides whether it is a session.
     async fn save_again(self, key: &[u8], lifetime: Lifetime) -> Result<bool, Problem> {
         self.atomically(async |store| match store.read_for_update(key).await? {
             Some(stored) => {

@@ -201,8 +201,7 @@ impl<'a> StoredSessions<'a> {
         current: &ActiveSession,
         requested_ms: Option<u64>,
     ) -> StoredLifetime {
-        let has_user = current.session.user_id.is_some();
-        self.call.state().stored_lifetime(requested_ms, has_user)
+        (self.call.state()).renewed_lifetime(&current.session, requested_ms)
     }
 
     pub(crate) fn resolve_lifetime(self, lifetime: Lifetime) -> RequestedLifetime {

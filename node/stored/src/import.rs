@@ -267,7 +267,7 @@ impl StoredSessions<'_> {
     fn is_user_revoked(self, revoked: &RevokedUsers, incoming: &ImportedValue) -> bool {
         let user = || {
             self.reader()
-                .inspect(&incoming.key, &incoming.value, incoming.ttl_ms.is_some())
+                .inspect(&incoming.key, &incoming.value, None)
                 .ok()?
                 .inspection
                 .user
@@ -391,7 +391,7 @@ impl StoredSessions<'_> {
         let user = &current.session.user_id;
         current.origin.is_some()
             && user.is_some()
-            && (self.reader().inspect(&incoming.key, &incoming.value, true)).is_ok_and(|parsed| {
+            && (self.reader().inspect(&incoming.key, &incoming.value, None)).is_ok_and(|parsed| {
                 let inspection = parsed.inspection;
                 inspection.status == ParseStatus::Parsed && inspection.user != *user
             })

@@ -89,7 +89,7 @@ fn becomes_session(
 ) -> bool {
     let is_record = || {
         let reader = value_reader(service, &service.cluster.view().read(), &value.application);
-        let parsed = reader.inspect(key, &value.content.value.0, false);
+        let parsed = reader.inspect(key, &value.content.value.0, None);
         value.content.expires_at.is_none()
             && parsed.is_ok_and(|parsed| reader.is_record(patterns, key, &parsed))
     };
@@ -98,7 +98,9 @@ fn becomes_session(
 
 fn session_conversion_step(service: &Service, key: &[u8], value: &NonSessionValue) -> MoveStep {
     let reader = value_reader(service, &service.cluster.view().read(), &value.application);
-    let inspection = reader.inspect(key, &value.content.value.0, false).ok();
+    let ttl_ms = (value.content.expires_at).map(|at| at.ms_since(service.cluster.now()));
+    let inspection = reader.inspect(key, &value.content.value.0, ttl_ms).ok();
+    let class = inspection.as_ref().map(|parsed| parsed.class);
     // The reindex that follows the conversion makes the guesses.
     let inspection = inspection.map(|parsed| Inspection {
         user: parsed.inspection.user.filter(|_| parsed.guess.is_none()),
@@ -107,6 +109,7 @@ fn session_conversion_step(service: &Service, key: &[u8], value: &NonSessionValu
     MoveStep::ToSession(SessionConversion {
         token: value.token,
         session_id: random::session_id(),
+        class: class.unwrap_or_default(),
         is_unreadable: inspection
             .as_ref()
             .is_none_or(|inspection| inspection.status != ParseStatus::Parsed),

@@ -5,15 +5,15 @@ use curfew_consensus::propose::NotApplied;
 use curfew_model::command::ReindexedSession;
 use curfew_model::domain::{
     DatabaseCopy, LogIndex, NonSessionPatterns, Provider, ProviderLink, Session, SessionFields,
-    Timestamp, check_tag, check_user_id,
+    TAGS_MAX, Timestamp, ValueClass, ValueKind, check_tag, check_user_id,
 };
 use curfew_service::error::Problem;
 use curfew_service::provider::link::login_from_stored_value;
 use curfew_service::service::Service;
 use curfew_state::{ApplicationStore, SessionData, State};
 use curfew_values::{
-    Guess, Inspection, ParseStatus, empty_session, extract_text, guess_user, inspect,
-    inspect_quickly, is_credential_key,
+    Guess, Inspection, ParseStatus, empty_session, extract_items, extract_text, guess_user,
+    inspect, inspect_quickly, may_be_login,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,8 +30,8 @@ static LARGE_VALUE_PERMITS: Semaphore = Semaphore::const_new(1);
 pub(crate) struct ValueReader {
     store: Option<Arc<ApplicationStore>>,
     default_user_paths: Arc<[String]>,
-    /// Whether the application has logins that aren't guesses, so that its sessions look different.
-    has_known_logins: bool,
+    /// Whether the cluster's format level allows a [`ValueClass`].
+    pub(crate) classifies_values: bool,
     /// The application's identity providers, if any, and the current time.
     providers: Option<(Arc<[Arc<Provider>]>, Timestamp)>,
 }
@@ -45,12 +45,12 @@ pub(crate) struct ParsedValue {
     pub(crate) link: Option<ProviderLink>,
     /// `None` if the application has no tag fields, or the value is unreadable.
     pub(crate) tags: Option<Vec<String>>,
+    pub(crate) class: ValueClass,
 }
 
 pub(crate) fn value_reader(service: &Service, state: &State, application: &str) -> ValueReader {
-    let counts = state.application_stored_counts(application);
     ValueReader {
-        has_known_logins: counts.with_user > counts.guessed,
+        classifies_values: state.classifies_values(),
         store: state.application_store(application).cloned(),
         default_user_paths: service.user_fields.clone(),
         providers: state
@@ -72,7 +72,7 @@ pub(crate) fn has_other_login(
     let key = data
         .and_then(|data| decrypt_session_key(service, session, &data))
         .unwrap_or_default();
-    let parsed = reader.inspect(&key, value, true)?;
+    let parsed = reader.inspect(&key, value, None)?;
     let counts = parsed.guess.is_none() || session.is_provisional;
     let is_other = (parsed.inspection.user).is_some_and(|user| user != session.user());
     Ok(counts && is_other || parsed.tags.is_some_and(|tags| tags != session.tags))
@@ -91,7 +91,7 @@ impl ValueReader {
         self.store.as_ref()?.new_key_at_login
     }
 
-    /// Whether a value without a TTL is a permanent record, and not a session or a one-time token.
+    /// Whether a value without a TTL is a permanent record, and not a session.
     pub(crate) fn is_record(
         &self,
         patterns: &NonSessionPatterns,
@@ -101,7 +101,6 @@ impl ValueReader {
         parsed.inspection.user.is_none()
             && parsed.link.is_none()
             && !parsed.inspection.is_session_format
-            && !is_credential_key(key)
             && !patterns.has_exception_for(key)
     }
 
@@ -160,9 +159,9 @@ impl ValueReader {
         &self,
         key: &[u8],
         value: &[u8],
-        has_ttl: bool,
+        ttl_ms: Option<u64>,
     ) -> Result<ParsedValue, Problem> {
-        self.finish_parsing((key, value), self.parse(key, value), has_ttl)
+        self.finish_parsing((key, value), self.parse(key, value), ttl_ms)
     }
 
     /// Like [`Self::inspect`], but parses large values on a blocking thread to avoid stalling other
@@ -171,10 +170,10 @@ impl ValueReader {
         &self,
         key: &[u8],
         value: &[u8],
-        has_ttl: bool,
+        ttl_ms: Option<u64>,
     ) -> Result<ParsedValue, Problem> {
         if let Some(inspection) = inspect_quickly(key, value, self.user_paths()) {
-            return self.finish_parsing((key, value), inspection, has_ttl);
+            return self.finish_parsing((key, value), inspection, ttl_ms);
         }
         let permit = LARGE_VALUE_PERMITS.acquire().await;
         let reader = self.clone();
@@ -182,7 +181,7 @@ impl ValueReader {
         let value = value.to_vec();
         let task = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            reader.inspect(&key, &value, has_ttl)
+            reader.inspect(&key, &value, ttl_ms)
         });
         task.await.map_err(|_| NotApplied::Draining)?
     }
@@ -191,7 +190,7 @@ impl ValueReader {
         &self,
         (key, value): (&[u8], &[u8]),
         inspection: Inspection,
-        has_ttl: bool,
+        ttl_ms: Option<u64>,
     ) -> Result<ParsedValue, Problem> {
         let mut inspection = validate_inspection(inspection)?;
         let providers = self.providers.as_ref();
@@ -202,9 +201,8 @@ impl ValueReader {
             inspection.user = inspection.user.or(sub.flatten());
         }
         let guess = (inspection.user.is_none() && self.guesses_users())
-            .then(|| guess_user((key, value), &inspection, has_ttl))
+            .then(|| guess_user(value, &inspection))
             .flatten()
-            .filter(|guess| guess.is_session || !self.has_known_logins)
             .filter(|guess| check_user_id(&guess.user).is_ok());
         inspection.user = (inspection.user).or_else(|| Some(guess.as_ref()?.user.clone()));
         let may_have_user =
@@ -213,8 +211,23 @@ impl ValueReader {
             .then(|| self.extract_device(key, value))
             .flatten();
         let is_login = inspection.user.is_some() && inspection.status == ParseStatus::Parsed;
+        let tags = is_login.then(|| self.extract_tags(key, value)).flatten();
+        let kind = if guess.as_ref().is_some_and(|guess| guess.is_name) {
+            ValueKind::GuessedName
+        } else if inspection.user.is_some() || inspection.is_session_format || link.is_some() {
+            ValueKind::Session
+        } else if may_be_login(key, value, ttl_ms) {
+            ValueKind::Unrecognized
+        } else {
+            ValueKind::Data
+        };
+        let class = self.classifies_values.then_some(ValueClass {
+            kind,
+            has_missing_tags: tags.as_ref().is_some_and(|(_, is_complete)| !is_complete),
+        });
         Ok(ParsedValue {
-            tags: is_login.then(|| self.extract_tags(key, value)).flatten(),
+            tags: tags.map(|(tags, _)| tags),
+            class: class.unwrap_or_default(),
             inspection,
             guess,
             device,
@@ -222,14 +235,24 @@ impl ValueReader {
         })
     }
 
-    fn extract_tags(&self, key: &[u8], value: &[u8]) -> Option<Vec<String>> {
+    /// Returns the tags, and whether they are all that the tag fields contain.
+    fn extract_tags(&self, key: &[u8], value: &[u8]) -> Option<(Vec<String>, bool)> {
         let fields = &self.fields().filter(|fields| !fields.tag.is_empty())?.tag;
-        let tags = fields.iter().filter_map(|field| {
-            let (name, path) = field.split_once('=')?;
-            let text = extract_text(key, value, &[path.to_owned()])?;
-            Some(format!("{name}:{text}")).filter(|tag| check_tag(tag).is_ok())
-        });
-        Some(Vec::from_iter(BTreeSet::from_iter(tags)))
+        let mut tags = BTreeSet::new();
+        let mut is_readable = true;
+        for (name, path) in fields.iter().filter_map(|field| field.split_once('=')) {
+            let items = extract_items(key, value, path);
+            is_readable &= items.is_some();
+            tags.extend(
+                items
+                    .into_iter()
+                    .flatten()
+                    .map(|item| format!("{name}:{item}")),
+            );
+        }
+        tags.retain(|tag| check_tag(tag).is_ok());
+        let is_complete = is_readable && tags.len() <= TAGS_MAX;
+        Some((tags.into_iter().take(TAGS_MAX).collect(), is_complete))
     }
 
     /// Returns the user agent and IP address as canonical JSON, or `None` if the value has neither.
@@ -258,10 +281,10 @@ impl ValueReader {
     ) -> Option<ReindexedSession> {
         let has_key = key.is_some();
         let key = key.unwrap_or_default();
-        let has_ttl = data.ttl_ms.is_some();
-        let parsed = (self.inspect(key, &data.data.0, has_ttl || session.is_provisional)).ok();
+        let parsed = self.inspect(key, &data.data.0, data.ttl_ms).ok();
+        let class = parsed.as_ref().map(|parsed| parsed.class);
         let is_record = has_key
-            && !has_ttl
+            && data.ttl_ms.is_none()
             && !is_linked
             && session.user_id.is_none()
             && parsed
@@ -315,7 +338,9 @@ impl ValueReader {
                 old.is_unreadable,
                 &session.attributes,
             );
-        let has_news = link.is_some() || copy.is_some() || tags.is_some();
+        let class = (class.filter(|_| has_key && !(is_unreadable && user_id.is_some())))
+            .unwrap_or(old.class);
+        let has_news = link.is_some() || copy.is_some() || tags.is_some() || class != old.class;
         (!is_same || is_record || has_news).then_some(ReindexedSession {
             tags,
             link,
@@ -327,6 +352,7 @@ impl ValueReader {
             is_provisional,
             is_record,
             copy,
+            class,
         })
     }
 }

@@ -272,7 +272,7 @@ impl StoredSessions<'_> {
                 .session
                 .stored_key
                 .map_or(0, |key| key.metadata.database);
-            // A value that gains or loses its TTL may gain or lose its guessed user.
+            // A value that gains or loses its TTL may become a session or a permanent value.
             let keeps_kind = current.session.user_id.is_some()
                 || lifetime == RequestedLifetime::Keep
                 || lifetime.ms().is_some() == current.requested_ttl_ms.is_some();
@@ -366,17 +366,14 @@ impl StoredSessions<'_> {
             return Err(problems::key_moved());
         }
         let token = self.token(key)?;
-        let last_login = || self.call.state().last_login(&token, self.application());
-        // Some stores set the TTL with a second command, which must not end a guessed login.
-        let has_ttl = self.has_ttl(&token, lifetime)?
-            || last_login().is_some_and(|login| login.is_provisional);
         let ParsedValue {
             inspection,
             guess,
             device,
             link,
             tags,
-        } = reader.read(key, value, has_ttl).await?;
+            class,
+        } = (self.parse_save(&reader, (key, &token), value, lifetime)).await?;
         let has_new_key = self.uses_new_key_at_login(&reader);
         let is_php = inspection.writer == Writer::ReadsBeforeWrite;
         let secrets = &self.call.service.secrets;
@@ -408,6 +405,7 @@ impl StoredSessions<'_> {
                 is_remembered: inspection.is_remembered,
                 is_provisional: guess.is_some(),
                 has_login_flag: guess.is_some_and(|guess| guess.has_flag),
+                class,
                 ..WriteMetadata::default()
             },
         };
@@ -438,7 +436,7 @@ impl StoredSessions<'_> {
             let has_users = self.call.state().has_visible_users(self.application());
             // Encryption changes a value at every save, so all such values count as equal.
             let compared = if metadata.is_unreadable {
-                may_be_encrypted_session(key, value, has_users).then_some(&[][..])
+                (!has_users && may_be_encrypted_session(key, value)).then_some(&[][..])
             } else {
                 (!has_users && !value.is_empty()).then_some(value)
             };
@@ -450,7 +448,10 @@ impl StoredSessions<'_> {
             self.close_reads(|_| true);
         }
         let has_user = put.user_id.is_some();
-        let granted_lifetime = self.call.state().stored_lifetime(lifetime.ms(), has_user);
+        let granted_lifetime = self
+            .call
+            .state()
+            .stored_lifetime(lifetime.ms(), has_user, class);
         self.report_capped_lifetime(granted_lifetime, has_user);
         Ok(put)
     }

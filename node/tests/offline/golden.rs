@@ -1088,6 +1088,7 @@ fn stored_session_commands() -> Vec<Command> {
         },
     };
     let session = ReindexedSession {
+        class: Default::default(),
         is_provisional: false,
         is_record: false,
         copy: None,
@@ -1284,6 +1285,7 @@ fn level_22_commands() -> Vec<Command> {
         },
     }));
     let conversion = SessionConversion {
+        class: Default::default(),
         token,
         session_id: SessionId([0xe2; 16]),
         user_id: Some("ann".to_owned()),
@@ -1986,6 +1988,27 @@ fn level_28_matches_golden_bytes() {
             &[Rejection::Superseded(overlap), Rejection::ClaimsTooLarge],
         ),
         golden_line("totals", &totals),
+    ]);
+    let classes = [
+        ValueKind::Session,
+        ValueKind::GuessedName,
+        ValueKind::Unrecognized,
+        ValueKind::Data,
+    ]
+    .map(|kind| KeyMetadata {
+        class: ValueClass {
+            kind,
+            has_missing_tags: kind == ValueKind::Session,
+        },
+        ..KeyMetadata::default()
+    });
+    let write = WriteMetadata {
+        class: classes[3].class,
+        ..WriteMetadata::default()
+    };
+    lines.extend([
+        golden_line("classes of values", &classes),
+        golden_line("write with a class", &write),
     ]);
     assert_golden("level-28.txt", &lines);
 }

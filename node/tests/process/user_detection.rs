@@ -30,8 +30,7 @@ fn suggested_user_field_makes_sessions_revocable() {
         stdout
     };
     run("applications add shop --out shop.key");
-    let session =
-        json!({"key": STANDARD.encode("sess:1"), "value": STANDARD.encode(r#"{"userId":"ann"}"#)});
+    let session = json!({"key": STANDARD.encode("sess:5d0c7e21a9b34f68"), "value": STANDARD.encode(r#"{"userId":"ann"}"#), "ttl_ms": 3_600_000});
     import(session);
 
     let [_, stderr] = capture_output("session list --user ann");
@@ -91,7 +90,7 @@ fn doctor_approves_only_user_ids_that_it_has_seen_work() {
     };
     let log_in = |key: &str, user: &str| {
         let value = STANDARD.encode(json!({"userId": user}).to_string());
-        let body = json!({"application": "shop", "sessions": [{"key": STANDARD.encode(key), "value": value}]});
+        let body = json!({"application": "shop", "sessions": [{"key": STANDARD.encode(key), "value": value, "ttl_ms": 3_600_000}]});
         admin
             .post("/admin/v1/sessions/import", &body)
             .expect(200, "");

@@ -17,6 +17,7 @@ pub(crate) fn is_framework_name(name: &[u8]) -> bool {
         b"__authKey"
             | b"__id"
             | b"__metadata__"
+            | b"_accessed_time"
             | b"_auth_user_backend"
             | b"_auth_user_id"
             | b"_csrf_token"
@@ -104,20 +105,21 @@ pub(crate) fn is_framework_name(name: &[u8]) -> bool {
             .any(|known| known.as_bytes() == name)
 }
 
-/// Whether a field with this name may be a user, a login flag, or serialized data that contains one.
-/// This only saves work: `survey/common_fields.rs` has the exact names.
+/// Whether a field with this name may be a user or a login flag. This only saves work:
+/// `survey/guess.rs` has the exact names.
 pub(crate) fn may_identify_user(name: &[u8]) -> bool {
-    const ENDINGS: [&str; 21] = [
-        "id", "pk", "sub", "user", "account", "member", "name", "mail", "security", "in", "as",
-        "ok", "ed", "auth", "data", "info", "details", "identity", "idc", "jti", "kind",
+    const ENDINGS: [&str; 9] = [
+        "id", "sub", "user", "name", "mail", "in", "ok", "ed", "auth",
     ];
     let ends_with = |ending: &str| {
         let start = name.len().checked_sub(ending.len());
         start.is_some_and(|start| name[start..].eq_ignore_ascii_case(ending.as_bytes()))
     };
-    name == b"r"
-        || name.starts_with(SPRING_ATTRIBUTE_PREFIX.as_bytes())
-        || ENDINGS.into_iter().any(ends_with)
+    ENDINGS.into_iter().any(ends_with)
+}
+
+pub(crate) fn is_index(name: &[u8]) -> bool {
+    name.iter().all(u8::is_ascii_digit)
 }
 
 /// Returns whether `name` matches one or more consecutive segments of `path`. For example, `a`,

@@ -126,6 +126,8 @@ pub(crate) struct Fields<'a, 'n> {
     /// Whether each group has any fields, including ignored ones.
     is_nonempty: Vec<bool>,
     is_incomplete: bool,
+    /// Whether these are PHP session variables, a format that nothing else uses.
+    pub(crate) are_variables: bool,
     remaining_elements: usize,
 }
 
@@ -144,6 +146,7 @@ impl<'a, 'n> Fields<'a, 'n> {
             root_count: 0,
             is_nonempty: Vec::new(),
             is_incomplete: false,
+            are_variables: false,
             remaining_elements: scan.limits.elements,
         }
     }
@@ -163,6 +166,7 @@ impl<'a, 'n> Fields<'a, 'n> {
         }
         self.is_nonempty[group] = true;
         let name = match name {
+            Value::Integer(_) | Value::Unsigned(_) if self.scan.keeps_lists => name.text(),
             // Only ASCII names and the first three list indexes are relevant.
             Value::Integer(..0 | 3..)
             | Value::Unsigned(3..)
@@ -172,8 +176,7 @@ impl<'a, 'n> Fields<'a, 'n> {
         };
         name.is_some_and(|name| {
             work_counter::count(name.len());
-            let may_contain_user = self.scan.is_guessing && matches!(value, Value::Group(_));
-            (may_contain_user || self.scan.is_relevant(&name)) && self.insert(group, name, value)
+            self.scan.is_relevant(&name) && self.insert(group, name, value)
         })
     }
 

@@ -36,7 +36,7 @@ use formats::Format;
 pub use hash::StoredHash;
 pub use paths::{PathError, check_path};
 use scan::Scan;
-pub use survey::guess::{Guess, guess_user, is_credential_key, may_be_encrypted_session};
+pub use survey::guess::{Guess, guess_user, may_be_encrypted_session, may_be_login};
 pub use survey::{KeyPatternStats, Survey, SurveyReport, SurveyedField, id_token_paths};
 
 const TEXT_MAX_BYTES: usize = 512;
@@ -130,11 +130,7 @@ fn inspect_with_scan(value: &[u8], scan: &Scan) -> Inspection {
     match decode(value, scan, frameworks::inspect) {
         _ if scan.is_too_large() => without_user(ParseStatus::TooLarge),
         None => without_user(ParseStatus::Unreadable),
-        Some(inspection) => Inspection {
-            is_session_format: inspection.is_session_format
-                || formats::php::starts_with_variable(value),
-            ..inspection
-        },
+        Some(inspection) => inspection,
     }
 }
 
@@ -152,6 +148,18 @@ pub fn extract_text(key: &[u8], value: &[u8], paths: &[String]) -> Option<String
     text.truncate(text.floor_char_boundary(TEXT_MAX_BYTES));
     text.shrink_to_fit();
     Some(text)
+}
+
+/// Returns the string at a path, or the strings in the list there. Returns `None` if the field has
+/// anything else.
+pub fn extract_items(key: &[u8], value: &[u8], path: &str) -> Option<Vec<String>> {
+    let paths = [path.to_owned()];
+    let mut scan = Scan::new(key, &paths);
+    scan.keeps_lists = true;
+    match parse_bare_id(value, &scan) {
+        Some(id) => Some(vec![id]),
+        None => decode(value, &scan, frameworks::extract_items)?,
+    }
 }
 
 /// Like [`extract_text`], but doesn't truncate. The `guessed` paths are tried last, have no key

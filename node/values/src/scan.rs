@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use crate::field_names::{is_framework_name, is_in_path, may_identify_user};
+use crate::field_names::{is_framework_name, is_in_path, is_index, may_identify_user};
 use crate::paths;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -35,8 +35,10 @@ pub(crate) struct Scan<'n> {
     pub(crate) guessed_paths: usize,
     /// The name prefixes that precede a `*` in `paths`.
     prefixes: Vec<&'n str>,
-    /// Whether to also retain every group, and every field that may identify the user.
-    pub(crate) is_guessing: bool,
+    /// Whether to also retain every field that may identify the user.
+    is_guessing: bool,
+    /// Whether to retain all items of a list, and not only the first three.
+    pub(crate) keeps_lists: bool,
     /// The total size of the serialized fields parsed so far.
     nested_bytes: Cell<usize>,
     is_too_large: Cell<bool>,
@@ -58,6 +60,7 @@ impl<'n> Scan<'n> {
             paths,
             guessed_paths: 0,
             is_guessing: false,
+            keeps_lists: false,
             key,
             limits: DEFAULT_LIMITS,
             nested_bytes: Cell::new(0),
@@ -73,10 +76,10 @@ impl<'n> Scan<'n> {
         }
     }
 
-    pub(crate) fn user_fields(key: &'n [u8]) -> Self {
+    pub(crate) fn user_fields() -> Self {
         Self {
             is_guessing: true,
-            ..Self::new(key, &[])
+            ..Self::new(b"", &[])
         }
     }
 
@@ -87,6 +90,7 @@ impl<'n> Scan<'n> {
             nested_bytes: self.nested_bytes.clone(),
             is_too_large: self.is_too_large.clone(),
             wrappers: self.wrappers.clone(),
+            keeps_lists: self.keeps_lists,
             ..Self::all_fields()
         };
         let result = read(&full_scan);
@@ -109,6 +113,7 @@ impl<'n> Scan<'n> {
         (self.prefixes.iter()).any(|prefix| name.starts_with(prefix.as_bytes()))
             || is_framework_name(name)
             || self.is_guessing && may_identify_user(name)
+            || self.keeps_lists && is_index(name)
             || self.paths.iter().any(|path| is_in_path(name, path))
     }
 

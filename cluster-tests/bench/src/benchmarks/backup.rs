@@ -10,7 +10,7 @@ use crate::progress::format_thousands;
 use crate::report_line::{ReportLine, Unit};
 use crate::requests::{NodeApi, START};
 use crate::rounds::{Bench, Side, Trial, ms_since};
-use crate::session_store::{DATA_BYTES, RANDOM, SessionStore, session_key};
+use crate::session_store::{DATA_BYTES, RANDOM, SessionStore, TTL, session_key};
 use crate::throughput::Load as _;
 use cluster_tests::binary::clear_curfew_env;
 use cluster_tests::clock::now_us;
@@ -56,7 +56,7 @@ pub(super) fn measure_archive(bench: &Bench<'_>) -> Result<Vec<ReportLine>, Benc
             &bench.options.dir,
             CLIENTS,
             requests,
-            &["SET", &session_key(RANDOM), &data],
+            &["SET", &session_key(RANDOM), &data, "EX", TTL],
         )?;
         rate = completed.per_second();
         Ok(completed)

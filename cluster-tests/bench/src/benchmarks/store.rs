@@ -9,7 +9,7 @@ use crate::machine::procfs::{cpu_us, resident_bytes, written_bytes};
 use crate::peers::redis::Redis;
 use crate::report_line::{ReportLine, Unit};
 use crate::rounds::{Bench, Rounds, Side, ms_since};
-use crate::session_store::{DATA_BYTES, RANDOM, SessionStore, session_key};
+use crate::session_store::{DATA_BYTES, RANDOM, SessionStore, TTL, session_key};
 use crate::throughput::{Completed, Load as _, Throughput};
 use crate::{BenchError, child_process};
 use cluster_tests::clock::{now_us, sleep};
@@ -95,7 +95,7 @@ impl StorePair {
 
     fn measure_writes(&self, bench: &Bench<'_>) -> Result<Rounds<Throughput>, BenchError> {
         let data = self.store(Side::Peer).session_data(RANDOM);
-        self.measure_throughput(bench, &["SET", &session_key(RANDOM), &data])
+        self.measure_throughput(bench, &["SET", &session_key(RANDOM), &data, "EX", TTL])
     }
 
     /// Measures each node's resource usage under sustained writes.

@@ -85,7 +85,7 @@ fn destructive_actions_require_explicit_confirmation() {
     );
     let mut redis =
         RedisClient::connect(cluster.redis(1), cluster.root_key()).expect("a connection");
-    redis.request_with_retry(&["SET", "sess:unseen", r#"{"userId":"ann"}"#]);
+    redis.request_with_retry(&["SET", "sess:unseen", r#"{"cookie":{},"patron":"ann"}"#]);
     view("overview", "root: 1 session, 0 with a user");
     view("sessions/ann", "root: 1 session, 0 with a user");
     view(

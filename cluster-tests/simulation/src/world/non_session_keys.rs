@@ -96,6 +96,7 @@ pub(super) fn move_keys(state: &State, now: Timestamp, max: u64) -> Option<Comma
         let (values, _) = state.scan_non_session_values(CACHE, now, 0, 1);
         values.first().map(|value| {
             MoveStep::ToSession(SessionConversion {
+                class: Default::default(),
                 token: value.token,
                 session_id: random::session_id(),
                 user_id: None,

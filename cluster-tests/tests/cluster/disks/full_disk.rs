@@ -35,9 +35,10 @@ fn full_disk_rejects_growth_but_accepts_deletions() {
     };
     let session = client.start_with_retry(1, "ada");
     for command in [
-        "SET sess:a 1",
-        "SET sess:b 1",
+        "SET sess:a 1 EX 3600",
+        "SET sess:b 1 EX 3600",
         "HSET sess:hash a 1 b 2",
+        "EXPIRE sess:hash 3600",
         "SET p:a 1",
         "SET p:b 1",
         "SET p:lock 1 EX 3600",
@@ -45,7 +46,7 @@ fn full_disk_rejects_growth_but_accepts_deletions() {
         r#"SET sess:login {"cookie":{},"passport":{"user":"bob"}}"#,
         r#"SET sess:unidentified {"cookie":{},"patron":"cy"}"#,
         "HSET p:hash a 1 b 2",
-        &format!("SET sess:big {}", "x".repeat(60_000)),
+        &format!("SET sess:big {} EX 3600", "x".repeat(60_000)),
     ] {
         assert!(!matches!(run(command), RedisReply::Error(_)), "{command}");
     }
@@ -53,8 +54,8 @@ fn full_disk_rejects_growth_but_accepts_deletions() {
     resize_disk(&cluster, 1, 60);
     wait_for_finding(&cluster, 1, "all_disks_full");
     for command in [
-        "SET sess:new 1",
-        "SET sess:new 1 GET",
+        "SET sess:new 1 EX 3600",
+        "SET sess:new 1 GET EX 3600",
         "HSET sess:new a 1",
         "HSET sess:hash c 3",
         "HINCRBY sess:hash a 100",
@@ -88,7 +89,7 @@ fn full_disk_rejects_growth_but_accepts_deletions() {
 
     // Each of these writes shortens the value but adds 60 kB to the log.
     let rejection = (55_000..60_000).rev().find_map(|length| {
-        match run(&format!("SET sess:big {}", "x".repeat(length))) {
+        match run(&format!("SET sess:big {} EX 3600", "x".repeat(length))) {
             RedisReply::Error(error) => Some(error),
             _ => None,
         }

@@ -49,7 +49,7 @@ fn new_leader_resumes_reindexing() {
     for first in (0..SESSIONS).step_by(500) {
         let sessions = (first..first + 500).map(|n| {
             let value = json!({"account": {"number": format!("u{n}")}}).to_string();
-            json!({"key": STANDARD.encode(format!("sess:{n}")), "value": STANDARD.encode(value)})
+            json!({"key": STANDARD.encode(format!("sess:{n}")), "value": STANDARD.encode(value), "ttl_ms": 3_600_000})
         });
         let body = json!({"application": "shop", "sessions": sessions.collect::<Vec<_>>()});
         post(&cluster, 1, "/admin/v1/sessions/import", &body);

@@ -142,7 +142,10 @@ pub(super) async fn check_application(
         .unwrap_or_default();
     let mut findings = Vec::new();
     let is_caller = name == call.caller.application();
-    let hides_users = service.state().hides_its_users(name);
+    let hides_users = {
+        let state = service.state();
+        state.lacks_users(name) && state.has_undeclared_records(name)
+    };
     if report.sessions > 0 || hides_users || is_caller && store.behavior.has_stored_session {
         let unmatched_paths = survey::unmatched_paths(service, name).await?;
         let mut suggested_fields = Vec::new();

@@ -7,6 +7,7 @@ use super::lifetime::RequestedLifetime;
 use crate::codec::Since;
 use crate::domain::{
     Blob, ImportOrigin, LogIndex, NonSessionContent, SealedSecret, SessionId, Timestamp, TokenHash,
+    ValueClass,
 };
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -164,4 +165,6 @@ pub struct SessionConversion {
     pub user_id: Option<String>,
     /// Whether the user could not be determined from the value.
     pub is_unreadable: bool,
+    #[serde(with = "Since::<28>")]
+    pub class: ValueClass,
 }

@@ -5,7 +5,7 @@ use super::non_session::NonSessionWrite;
 use crate::codec::Since;
 use crate::domain::{
     Blob, DatabaseCopy, ImportOrigin, LogIndex, NonSessionPatterns, ProviderLink, SealedSecret,
-    Session, SessionId, SessionWriter, Timestamp, TokenHash,
+    Session, SessionId, SessionWriter, Timestamp, TokenHash, ValueClass,
 };
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -134,6 +134,8 @@ pub struct WriteMetadata {
     /// Whether the framework follows each read with at most one save.
     #[serde(with = "Since::<28>")]
     pub saves_once_per_read: bool,
+    #[serde(with = "Since::<28>")]
+    pub class: ValueClass,
 }
 
 impl WriteMetadata {
@@ -390,6 +392,8 @@ pub struct ReindexedSession {
     /// The tags extracted from the value. `None` leaves the session's tags unchanged.
     #[serde(with = "Since::<27>")]
     pub tags: Option<Vec<String>>,
+    #[serde(with = "Since::<28>")]
+    pub class: ValueClass,
 }
 
 /// Starts recording an application's logouts, so that an import cannot restore a revoked session.

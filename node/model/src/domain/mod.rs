@@ -90,6 +90,7 @@ pub use session::{
 pub use state_limit::StateLimit;
 pub use stored_session::{
     DEFAULT_QUARANTINE_MS, DatabaseCopy, DropReason, ImportOrigin, KeyMetadata,
-    SESSION_KEY_MAX_BYTES, SessionFields, SessionWriter, StoredSessionKey, has_condition,
+    SESSION_KEY_MAX_BYTES, SessionFields, SessionWriter, StoredSessionKey, ValueClass, ValueKind,
+    has_condition,
 };
 pub use webhook::{Webhook, WebhookHeaders, WebhookPause, WebhookSecret};

@@ -82,6 +82,38 @@ pub struct KeyMetadata {
     /// no save has followed yet.
     #[serde(with = "Since::<28>")]
     pub unsaved_reads: Option<u16>,
+    #[serde(with = "Since::<28>")]
+    pub class: ValueClass,
+}
+
+/// What parsing revealed about a value, apart from its user.
+#[derive(Clone, Copy, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct ValueClass {
+    pub kind: ValueKind,
+    /// Whether a tag field has content that did not become a tag.
+    pub has_missing_tags: bool,
+}
+
+tagged! {
+    #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
+    pub enum ValueKind {
+        /// It has a user, or is in a session format. Below level 28, every value has this kind.
+        #[default]
+        1 => Session,
+        /// A session whose user is guessed from a username.
+        2 => GuessedName,
+        /// Its format is not a session's, but it could be a login.
+        3 => Unrecognized,
+        /// It can't be a login.
+        4 => Data,
+    }
+}
+
+impl ValueKind {
+    /// Whether the policy limits the lifetime of such a value.
+    pub fn is_session(self) -> bool {
+        matches!(self, Self::Session | Self::GuessedName)
+    }
 }
 
 /// A copy of a login in the application's own database, which it reads if the key is missing.

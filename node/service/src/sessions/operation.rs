@@ -37,8 +37,8 @@ impl ServiceCall<'_> {
     ) -> Result<AppliedWrite, Problem> {
         let selection = self.select(criteria, Purpose::Revoke).await?;
         // An API key's request that is about to fail with `users_unknown` can't return a new token.
-        let replaces_token = options.replace_token
-            && (self.is_user() || self.ensure_users_found(criteria, 0).is_ok());
+        let replaces_token =
+            options.replace_token && (self.is_user() || self.will_find_users(criteria));
         let secret = replaces_token.then(random::token_bytes);
         let replacement = (secret.as_ref())
             .map(|secret| self.replace_kept_token(&selection, secret))

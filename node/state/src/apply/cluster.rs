@@ -79,7 +79,7 @@ impl State {
         let current = self.tables.cluster.singleton().cloned();
         if let Some(cluster) = current.filter(|cluster| cluster.format_level < level) {
             let added = cluster.format_level + 1..=level;
-            if old_rules::finds_more_users(&added) {
+            if old_rules::finds_other_users(&added) {
                 self.begin_reindex();
             }
             let cluster = ClusterMetadata {
@@ -90,6 +90,9 @@ impl State {
             self.ledger.digest.raise_level(level);
             if old_rules::separates_databases(&added) {
                 self.upgrade_stores(old_rules::numbers_databases(&added));
+            }
+            if old_rules::narrows_guesses(&added) {
+                self.forget_guessed_logins();
             }
             if old_rules::adds_max_age(&added) {
                 self.adopt_preset_max_age();

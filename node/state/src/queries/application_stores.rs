@@ -1,11 +1,10 @@
 //! Queries about each application's stored sessions: their configured fields and their counts.
 
-use super::late_saves::may_be_encrypted_login;
 use crate::State;
 use crate::rows::{ApplicationStore, Reindex};
 use curfew_model::domain::{
     DEFAULT_QUARANTINE_MS, LogIndex, NON_SESSION_QUOTA_DEFAULT_BYTES, Session, SessionStatus,
-    Timestamp,
+    Timestamp, ValueKind,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,8 +22,12 @@ pub struct StoredCounts {
     pub with_user: u64,
     /// The sessions in `with_user` whose user is only a guess.
     pub guessed: u64,
-    /// The unreadable sessions that may be encrypted logins.
-    pub encrypted: u64,
+    /// The sessions in `guessed` whose user is a username.
+    pub guessed_names: u64,
+    /// Logins that lack some of the tags in their tag fields.
+    pub with_missing_tags: u64,
+    /// Values that can't be logins.
+    pub data: u64,
     /// Sessions whose value could not be parsed.
     pub unreadable: u64,
     /// Logins whose lifetime was capped by the policy.
@@ -43,7 +46,9 @@ impl StoredCounts {
             sessions: op(self.sessions, other.sessions),
             with_user: op(self.with_user, other.with_user),
             guessed: op(self.guessed, other.guessed),
-            encrypted: op(self.encrypted, other.encrypted),
+            guessed_names: op(self.guessed_names, other.guessed_names),
+            with_missing_tags: op(self.with_missing_tags, other.with_missing_tags),
+            data: op(self.data, other.data),
             unreadable: op(self.unreadable, other.unreadable),
             capped_logins: op(self.capped_logins, other.capped_logins),
             capped_anonymous: op(self.capped_anonymous, other.capped_anonymous),
@@ -76,7 +81,9 @@ impl StoredIndex {
             sessions: 1,
             with_user: has_user.into(),
             guessed: session.is_provisional.into(),
-            encrypted: (!has_user && may_be_encrypted_login(key)).into(),
+            guessed_names: (has_user && metadata.class.kind == ValueKind::GuessedName).into(),
+            with_missing_tags: (has_user && metadata.class.has_missing_tags).into(),
+            data: (!has_user && metadata.class.kind == ValueKind::Data).into(),
             unreadable: metadata.is_unreadable.into(),
             capped_logins: (metadata.is_capped && has_user).into(),
             capped_anonymous: (metadata.is_capped && !has_user).into(),
@@ -137,22 +144,18 @@ impl State {
             || self.application_stored_counts(application).with_user > 0
     }
 
-    /// Whether the application may store logins, in which Curfew can't find a user.
-    pub fn hides_its_users(&self, application: &str) -> bool {
+    /// Whether Curfew has never found a user in the application's values, although it may have logins.
+    pub fn lacks_users(&self, application: &str) -> bool {
+        self.application_stored_counts(application).with_user == 0
+            && (self.application_store(application))
+                .is_none_or(|store| store.behavior.login_ended_at.is_none() && !store.has_no_logins)
+    }
+
+    /// Whether any of the application's active stored sessions could be a login.
+    pub fn may_store_logins(&self, application: &str) -> bool {
         let counts = self.application_stored_counts(application);
-        let store = self.application_store(application);
-        let has_found_user = counts.with_user > 0
-            || store.is_some_and(|store| store.behavior.login_ended_at.is_some());
-        // A guess may come from a cache entry, so it doesn't vouch for encrypted sessions.
-        let has_only_guesses = counts.with_user == counts.guessed
-            && store.is_none_or(|store| store.fields.user.is_empty());
-        let has_sessions = || {
-            let now = self.last_applied_at();
-            self.count_stored_sessions(|name, _| name == application, now) > 0
-        };
-        (!has_found_user || has_only_guesses && counts.encrypted > 0)
-            && store.is_none_or(|store| !store.has_no_logins)
-            && (has_sessions() || self.has_undeclared_records(application))
+        counts.sessions > counts.data
+            && self.count_stored_sessions(|name, _| name == application, self.last_applied_at()) > 0
     }
 
     /// Whether the application stores permanent values, and no operator has said what they are.

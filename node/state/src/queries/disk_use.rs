@@ -57,7 +57,7 @@ impl State {
     /// A renewal that shortens the TTL counts as a deletion.
     fn renewal_disk_use(&self, renew: &RenewStoredSession, now: Timestamp) -> DiskUse {
         DiskUse::minimal_if(self.session_by_rev(renew.rev).is_some_and(|session| {
-            let lifetime = |ttl_ms| self.stored_lifetime(ttl_ms, session.user_id.is_some());
+            let lifetime = |ttl_ms| self.renewed_lifetime(&session, ttl_ms);
             let old = lifetime(self.session_data(session.rev).and_then(|data| data.ttl_ms));
             let new_ms = lifetime(renew.ttl_ms)
                 .requested_ms

@@ -1,10 +1,11 @@
 //! Queries about stored sessions and session data.
 
+use super::late_saves::key_record;
 use crate::rows::SessionData;
 use crate::{Resource, State};
 use curfew_model::command::StoredVersion;
 use curfew_model::domain::{
-    LogIndex, Session, SessionStatus, StoredLifetime, Timestamp, TokenHash,
+    LogIndex, Session, SessionStatus, StoredLifetime, Timestamp, TokenHash, ValueClass,
 };
 use std::sync::Arc;
 
@@ -92,13 +93,27 @@ impl State {
     }
 
     /// Computes a stored session's lifetime from the requested TTL and the policy.
-    pub fn stored_lifetime(&self, requested_ms: Option<u64>, has_user: bool) -> StoredLifetime {
+    pub fn stored_lifetime(
+        &self,
+        requested_ms: Option<u64>,
+        has_user: bool,
+        class: ValueClass,
+    ) -> StoredLifetime {
+        if let Some(ms) = requested_ms.filter(|_| !has_user && !class.kind.is_session()) {
+            return StoredLifetime::exact(ms);
+        }
         let lifetime = match () {
             () if self.needs_no_store_settings() => StoredLifetime::new,
             () if self.has_exact_lifetimes() => StoredLifetime::with_partial_margin,
             () => StoredLifetime::with_full_margin,
         };
         lifetime(self.policy(), requested_ms, has_user)
+    }
+
+    /// Like [`Self::stored_lifetime`], for an existing session.
+    pub fn renewed_lifetime(&self, session: &Session, requested_ms: Option<u64>) -> StoredLifetime {
+        let class = key_record(session).metadata.class;
+        self.stored_lifetime(requested_ms, session.user_id.is_some(), class)
     }
 
     /// Whether the index has exactly one session for this key. This does not decode any rows.

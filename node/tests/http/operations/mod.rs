@@ -5,11 +5,18 @@ mod replaced_tokens;
 mod selectors;
 
 use crate::feed::EventStream;
-use crate::node::{HttpNode, HttpSession, node, start_node};
+use crate::node::{HttpNode, HttpSession, start_node, start_shared};
 use serde_json::{Value, json};
+use std::sync::OnceLock;
 
 const REVOKE: &str = "/v1/sessions/revoke";
 const CHANGE: &str = "/v1/sessions/change";
+
+/// Returns a node without stored logins, which would make the revocation of a tag fail.
+fn node() -> HttpNode {
+    static NODE: OnceLock<HttpNode> = OnceLock::new();
+    *NODE.get_or_init(|| start_shared("operations", |_| {}))
+}
 
 fn log_in(node: HttpNode, user: &str, tags: &[&str]) -> HttpSession {
     node.create_session_with(&json!({"user_id": user, "tags": tags, "claims": {"role": "admin"}}))

@@ -1,7 +1,6 @@
 //! A request can't overtake an operation that was written after it began.
 
-use super::{CHANGE, REVOKE, log_in, path};
-use crate::node::node;
+use super::{CHANGE, REVOKE, log_in, node, path};
 use serde_json::{Value, json};
 use test_support::http::HttpResponse;
 

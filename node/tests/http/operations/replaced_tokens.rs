@@ -1,8 +1,8 @@
 //! Replacing a token ends every earlier credential, and a step-up renews only its own level.
 
-use super::{REVOKE, expect_token, log_in, path};
+use super::{REVOKE, expect_token, log_in, node, path};
 use crate::feed::EventStream;
-use crate::node::{HttpNode, HttpSession, node, start_node};
+use crate::node::{HttpNode, HttpSession, start_node};
 use serde_json::{Value, json};
 
 #[track_caller]

@@ -1,7 +1,7 @@
 //! A call reaches exactly the sessions that it names.
 
-use super::{CHANGE, REVOKE, expect_token, list_ids, log_in, path};
-use crate::node::{node, start_node};
+use super::{CHANGE, REVOKE, expect_token, list_ids, log_in, node, path};
+use crate::node::start_node;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};

@@ -3,6 +3,7 @@
 use super::stored_sessions::{NIL, OK, TestApp, node};
 use crate::redis::new_key;
 use serde_json::{Value, json};
+use test_support::wait_until;
 
 impl TestApp {
     fn authenticate(&self, key: &str) -> Value {
@@ -11,6 +12,19 @@ impl TestApp {
         (node().request_as(&self.key, "POST", path, Some(&body)))
             .expect(200, "")
             .body
+    }
+
+    /// Retries during a reindex, which any test can trigger by changing its fields.
+    fn revoke_tag(&self, tag: &str, status: u16) -> Value {
+        let body = json!({"tag": tag});
+        let mut result = (0, Value::Null);
+        wait_until("the reindex finishes", || {
+            let response = node().request_as(&self.key, "POST", "/v1/sessions/revoke", Some(&body));
+            result = (response.status, response.body);
+            result.0 != 503
+        });
+        assert_eq!(result.0, status, "{}", result.1);
+        result.1
     }
 
     /// Asserts that the revocation fails, and returns the reason.
@@ -47,14 +61,94 @@ fn user_id_that_a_logout_leaves_behind_does_not_keep_the_login() {
 }
 
 #[test]
-fn ttl_from_a_second_command_counts_for_a_guess() {
-    let mut app = TestApp::new("guess-expire");
-    let key = "guess-expire:5d0c7e21a9b34f6880c1";
-    let save = format!(r#"SET {key} {{"uid":"ada"}}"#);
-    let expire = format!("EXPIRE {key} 600");
-    app.assert_replies(&[(&save, OK), (&expire, ":1"), (&save, OK), (&expire, ":1")]);
+fn data_that_mentions_a_user_is_not_a_login() {
+    let mut app = TestApp::new("drafts");
+    let login = app.store(&json!({"userId": 7}));
+    let draft = new_key();
+    let save = format!(r#"SET {draft} {{"user_id":7}} EX 600"#);
+    app.assert_replies(&[(&save, OK), (&format!("DEL {draft}"), ":1"), (&save, OK)]);
+    assert_eq!(app.revoke("7")["revoked"], 1);
+    app.assert_replies(&[
+        (&format!("EXISTS {login}"), ":0"),
+        (&format!("EXISTS {draft}"), ":1"),
+    ]);
+}
+
+#[test]
+fn only_a_recognized_session_gets_the_lifetime_of_the_policy() {
+    const YEAR: i64 = 365 * 86_400;
+    let mut app = TestApp::new("uncapped");
+    let visitor = r#"{"cookie":{"originalMaxAge":1}}"#;
+    for key in ["otp_secret:7", "user:7:reset_token", &new_key()] {
+        let mut ttl_after = |command: String| {
+            assert!(!app.redis.run(&command).starts_with('-'), "{command}");
+            app.call_integer(&["TTL", key])
+        };
+        assert_eq!(ttl_after(format!("SET {key} a")), -1);
+        assert!(ttl_after(format!("EXPIRE {key} {YEAR}")) > YEAR / 2);
+        assert!(ttl_after(format!("EXPIRE {key} {}", 4 * YEAR)) > 3 * YEAR);
+        assert!(ttl_after(format!("SET {key} {visitor} EX {YEAR}")) < YEAR / 2);
+        assert!(ttl_after(format!("SET {key} {{}} EX {YEAR}")) > YEAR / 2);
+        assert_eq!(ttl_after(format!("PERSIST {key}")), -1);
+        assert!(ttl_after(format!("SET {key} {visitor}")) > 0);
+    }
+}
+
+#[test]
+fn field_that_is_not_the_user_is_not_guessed() {
+    let mut app = TestApp::new("payroll");
+    let key = app.store(&json!({"employeeId": 9, "accountId": 7}));
+    app.fail_to_revoke(&json!({"user_id": "7"}));
+    app.assert_replies(&[(&format!("EXISTS {key}"), ":1")]);
+}
+
+#[test]
+fn guessed_username_fails_an_empty_revocation_until_it_is_confirmed() {
+    let mut app = TestApp::new("school");
+    for name in ["ada", "bob"] {
+        app.store(&json!({"studentId": 7, "userName": name}));
+    }
+    let reason = app.fail_to_revoke(&json!({"user_id": "7"}));
+    assert!(reason.contains("school --user userName`"), "{reason}");
     assert_eq!(app.revoke("ada")["revoked"], 1);
-    app.assert_replies(&[(&format!("GET {key}"), NIL)]);
+    app.set_fields(&json!({"user": ["userName"]}));
+    assert_eq!(app.revoke("7")["revoked"], 0);
+}
+
+#[test]
+fn tag_revocation_finds_every_item_of_a_list_or_fails() {
+    let mut app = TestApp::new("desk");
+    let member = |org: Value| json!({"passport": {"user": {"id": 7, "org": org}}});
+    app.store(&member(json!([1, 2, 3, 4, 5])));
+    let reason = app.revoke_tag("org:5", 409)["detail"].to_string();
+    assert!(reason.contains("desk --tag NAME=PATH"), "{reason}");
+
+    app.set_fields(&json!({"tag": ["org=passport.user.org"]}));
+    app.revoke_tag("team:5", 409);
+    assert_eq!(app.revoke_tag("org:6", 200)["revoked"], 0);
+    assert_eq!(app.revoke_tag("org:5", 200)["revoked"], 1);
+
+    for org in [json!(Vec::from_iter(1..=17)), json!({"id": 9})] {
+        let key = app.store(&member(org));
+        app.revoke_tag("org:9", 409);
+        app.redis.run(&format!("DEL {key}"));
+        assert_eq!(app.revoke_tag("org:9", 200)["revoked"], 0);
+    }
+}
+
+#[test]
+fn values_that_cannot_be_logins_do_not_fail_a_revocation() {
+    let mut app = TestApp::new("only-data");
+    app.assert_replies(&[
+        (r#"SET settings {"theme":"dark"}"#, OK),
+        ("SET attempts:ada 3 EX 3600", OK),
+        (&format!("SET {} worker-1 NX EX 30", new_key()), OK),
+    ]);
+    assert_eq!(app.revoke("7")["revoked"], 0);
+    app.revoke_tag("org:42", 200);
+    node()
+        .post("/v1/sessions/revoke", &json!({"application": app.name}))
+        .expect(200, "");
 }
 
 #[test]
@@ -96,7 +190,10 @@ fn application_without_logins_can_say_so() {
 fn logins_that_were_taken_for_records_make_revocations_fail() {
     let mut app = TestApp::new("hidden-records");
     let everyone = json!({"application": app.name});
-    app.assert_replies(&[(r#"SET hr:1 {"who":"ada"}"#, OK), ("SET hr:2 opaque", OK)]);
+    app.assert_replies(&[
+        (r#"SET hr:5d0c7e21a9b34f68 {"who":"ada"}"#, OK),
+        ("SET hr:80c15d0c7e21a9b3 opaque", OK),
+    ]);
     app.fail_to_revoke(&json!({"user_id": "ada"}));
     assert!(app.fail_to_revoke(&everyone).contains("--except"));
 
@@ -111,7 +208,7 @@ fn logins_that_were_taken_for_records_make_revocations_fail() {
 }
 
 #[test]
-fn guess_in_a_cache_entry_does_not_vouch_for_encrypted_sessions() {
+fn user_in_a_cache_entry_does_not_vouch_for_encrypted_sessions() {
     let mut app = TestApp::new("half-hidden");
     app.assert_replies(&[
         (

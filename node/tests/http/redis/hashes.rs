@@ -36,6 +36,7 @@ fn hash_lists_its_fields() {
     let [a, one, b, two] = ["a", "1", "b", "2"].map(bulk);
     app.assert_replies(&[
         (&format!("HSET {key} b 2 a 1"), ":2"),
+        (&format!("EXPIRE {key} 600"), ":1"),
         (
             &format!("HGETALL {key}"),
             &format!("*4\r\n{a}{one}{b}{two}"),

@@ -61,7 +61,6 @@ fn record_without_a_ttl_is_permanent() {
         ("SET p:user:token:ada link", OK),
     ]);
     assert_eq!(app.revoke("7")["revoked"], 1);
-    assert!(app.call_integer(&["TTL", "p:user:token:ada"]) > 86_400);
     let everyone = json!({"application": app.name});
     node()
         .post("/v1/sessions/revoke", &everyone)
@@ -70,7 +69,7 @@ fn record_without_a_ttl_is_permanent() {
         ("GET p:user:account:1", &bulk(account)),
         ("TTL p:user:account:1", ":-1"),
         ("HGET p:settings theme", &bulk("dark")),
-        ("GET p:user:token:ada", NIL),
+        ("TTL p:user:token:ada", ":-1"),
         ("FLUSHDB", OK),
         ("DBSIZE", ":0"),
     ]);
@@ -127,7 +126,7 @@ fn full_quota_refuses_only_records() {
         ("SET rq b EX 600", OK),
         ("PERSIST rq", "-OOM"),
         ("GET rq", &bulk("b")),
-        (&format!("SET {} visitor", new_key()), OK),
+        (&format!("SET {} cart|i:1;", new_key()), OK),
     ]);
 }
 

@@ -45,6 +45,7 @@ impl TestApp {
 #[test]
 fn dropped_hash_update_fails_if_it_may_be_a_login() {
     let mut app = TestApp::new("late-hash");
+    app.set_fields(&json!({"user": ["userId"]}));
     let key = new_key();
     let login = format!("HSET {key} userId 7");
     app.assert_replies(&[(&login, ":1"), (&format!("EXPIRE {key} 600"), ":1")]);

@@ -609,6 +609,7 @@ impl Generator<'_> {
             .stored_sessions()
             .filter(|session| self.state.pending_reindex(session.rev).is_some());
         let sessions = pending.take(2).map(|session| ReindexedSession {
+            class: Default::default(),
             is_provisional: false,
             is_record: session.user_id.is_none() && self.one_in_at_27(4),
             copy: None,
@@ -642,6 +643,7 @@ impl Generator<'_> {
         let to_non_session = sessions.map(|session| MoveStep::ToNonSession(vec![session.rev]));
         let to_session = values.iter().map(|value| {
             MoveStep::ToSession(SessionConversion {
+                class: Default::default(),
                 token: value.token,
                 session_id: SessionId(self.bytes()),
                 user_id: self.user_or_anonymous(),

@@ -301,7 +301,7 @@ fn application_sees_only_its_own_sessions() {
     let fixture = Fixture::new();
     fixture.post("applications", &json!({"name": "blog"}));
     let store = |application: &str| {
-        let session = json!({"key": STANDARD.encode(format!("sess:{application}")), "value": STANDARD.encode("{}")});
+        let session = json!({"key": STANDARD.encode(format!("sess:{application}")), "value": STANDARD.encode(r#"{"cookie":{}}"#)});
         fixture.post(
             "sessions/import",
             &json!({"application": application, "sessions": [session]}),

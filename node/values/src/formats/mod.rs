@@ -47,7 +47,6 @@ pub(crate) fn read<'a, 'n>(
 ) -> Option<(Format, Fields<'a, 'n>)> {
     let format = Format::detect(value);
     let fields = match format {
-        _ if cache::is_number(scan.key, value) => return read_scalar(Value::Other, scan),
         Format::CacheEntry | Format::Hash | Format::PickledString => None,
         Format::Gob => gob::read(value, scan),
         Format::Json => json::read(value, scan),
@@ -68,7 +67,7 @@ fn read_scalar<'a, 'n>(root: Value<'a>, scan: &'n Scan<'n>) -> Option<(Format, F
     if text.starts_with(b"{\"") || text == b"{}" {
         return Some((Format::PickledString, json::read(text, scan)?));
     }
-    (!cache::may_be_login(scan.key, text)).then(|| (Format::CacheEntry, Fields::new(scan)))
+    (!cache::may_be_login(text)).then(|| (Format::CacheEntry, Fields::new(scan)))
 }
 
 /// Like [`read`], for a value that PHP wrote.

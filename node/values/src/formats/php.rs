@@ -109,7 +109,9 @@ pub(super) fn read_variables<'a, 'n>(
         read_value(&mut reader, &mut tree)?;
     }
     tree.close()?;
-    tree.finish()
+    let (root, mut fields) = tree.finish()?;
+    fields.are_variables = true;
+    Some((root, fields))
 }
 
 /// Whether each name is followed by `|` (`php`) rather than preceded by its length (`php_binary`).

@@ -18,6 +18,7 @@ pub(super) fn read<'a, 'n>(
         stack: Vec::new(),
         memo: Vec::new(),
         next_id: ROOT,
+        next_index: 0,
     };
     while machine.step()? {}
     let root = machine.pop()?;
@@ -31,6 +32,8 @@ struct PickleMachine<'a, 'n> {
     stack: Vec<Option<Value<'a>>>,
     memo: Vec<Value<'a>>,
     next_id: GroupId,
+    /// Numbers the items of all lists and sets.
+    next_index: i64,
 }
 
 impl<'a> PickleMachine<'a, '_> {
@@ -38,7 +41,16 @@ impl<'a> PickleMachine<'a, '_> {
     fn step(&mut self) -> Option<bool> {
         self.fields.count_element()?;
         let opcode = self.reader.byte()?;
+        let keeps_lists = self.fields.scan().keeps_lists;
         match opcode {
+            b']' | 0x8f if keeps_lists => self.push_group(),
+            b'l' if keeps_lists && self.stack.pop_if(|top| top.is_none()).is_some() => {
+                self.push_group();
+            }
+            b'a' if keeps_lists => self.append_from(self.stack.len().checked_sub(1)?)?,
+            b'e' | 0x90 if keeps_lists => {
+                self.append_from(self.stack.iter().rposition(Option::is_none)?)?;
+            }
             b'.' => return Some(false),
             // Skip the protocol version and frame length.
             0x80 => self.skip(1)?,
@@ -161,6 +173,15 @@ impl<'a> PickleMachine<'a, '_> {
         match self.top()? {
             Value::Null => self.collapse(1)?,
             object => self.set_item(object, Value::Other, Value::Other),
+        }
+        Some(())
+    }
+
+    /// Moves the values from `start` up into the list or set below them.
+    fn append_from(&mut self, start: usize) -> Option<()> {
+        for item in self.stack.split_off(start).into_iter().flatten() {
+            self.next_index += 1;
+            self.set_item(self.top()?, Value::Integer(self.next_index), item);
         }
         Some(())
     }

@@ -20,6 +20,8 @@ pub(super) enum Framework {
     Axum,
     BetterAuth,
     Django,
+    /// aiohttp-session, pyramid-session-redis, and tower-sessions.
+    Enveloped,
     /// express-openid-connect.
     ExpressOpenId,
     /// Flask-Session.

@@ -7,7 +7,9 @@ use crate::formats::Format;
 
 pub(super) const ACTIX: &str = "state";
 pub(super) const ADONIS: &str = "message";
+pub(super) const AIOHTTP: &str = "session";
 pub(super) const KEYV: &str = "value";
+pub(super) const PYRAMID: &str = "m";
 pub(super) const TOWER: &str = "1";
 
 struct Envelope {
@@ -45,16 +47,14 @@ const ENVELOPES: &[Envelope] = &[
         marker: ("stored", |value| value.is_timestamp()),
         optional_fields: &["ttl"],
     },
-    // aiohttp-session.
     Envelope {
-        session: "session",
+        session: AIOHTTP,
         formats: PYTHON,
         marker: ("created", |value| value.is_timestamp()),
         optional_fields: &[],
     },
-    // pyramid-session-redis.
     Envelope {
-        session: "m",
+        session: PYRAMID,
         formats: PYTHON,
         marker: ("c", |value| value.is_timestamp()),
         optional_fields: &["t", "v", "x"],

@@ -22,9 +22,13 @@ use lookup::Lookup;
 pub(crate) use php::is_firewall;
 pub(crate) use user_id::parse_user_id;
 
+use crate::field_names::is_index;
 use crate::fields::{Fields, GroupId, ROOT, Value};
 use crate::formats::Format;
 use crate::{Inspection, ParseStatus, Writer};
+
+/// A longer list is unreadable.
+const ITEMS_MAX: usize = 1_000;
 
 type Mark = fn(&Fields) -> bool;
 
@@ -61,19 +65,22 @@ pub(crate) fn inspect(format: Format, mut fields: Fields) -> Inspection {
         status,
         is_remembered,
         saves_once_per_read: framework == Framework::Flask,
-        is_session_format: is_session_format(framework, &fields),
+        is_session_format: is_session_format(framework, format, &fields),
     }
 }
 
 /// Some frameworks are detected by a serializer that caches use too, so they need one of their fields.
-fn is_session_format(framework: Framework, fields: &Fields) -> bool {
+fn is_session_format(framework: Framework, format: Format, fields: &Fields) -> bool {
     let has = |name| fields.has(fields.top(), name);
     match framework {
+        // Only gorilla/sessions and its relatives write gob maps of this type.
+        _ if fields.are_variables || format == Format::Gob => true,
         Framework::Laravel => has("_token"),
         Framework::Rack => has("_csrf_token"),
-        // Apache::Session, which LemonLDAP::NG uses.
-        Framework::Other => has("_session_id"),
-        Framework::Php | Framework::NoBuiltInLogin => false,
+        Framework::Spring => has("maxInactiveInterval"),
+        // Beaker, and Apache::Session, which LemonLDAP::NG uses.
+        Framework::NoBuiltInLogin | Framework::Other => has("_accessed_time") || has("_session_id"),
+        Framework::Php => false,
         _ => true,
     }
 }
@@ -84,6 +91,36 @@ pub(crate) fn extract_text(format: Format, mut fields: Fields) -> Option<String>
         user_id::printable_text(value).map_or(Lookup::Absent, Lookup::Found)
     })
     .into_option()
+}
+
+/// Returns `None` if the field is neither text nor a list of text.
+pub(crate) fn extract_items(format: Format, mut fields: Fields) -> Option<Vec<String>> {
+    let (_, roots) = enter_session(format, &mut fields);
+    match path_resolver::find(&fields, &roots, read_lines) {
+        Lookup::Found(lines) => Some(lines.lines().map(str::to_owned).collect()),
+        Lookup::Absent => Some(Vec::new()),
+        Lookup::Unreadable => None,
+    }
+}
+
+/// Returns a value's items, one on each line. Printable text contains no line break.
+fn read_lines(fields: &Fields, value: Value) -> Lookup {
+    let items = match value {
+        _ if fields.is_blank(value) => return Lookup::Absent,
+        Value::Group(list) => (fields.matching(list, "", ""))
+            .filter_map(|(name, item)| is_index(name.as_bytes()).then_some(item))
+            .take(ITEMS_MAX + 1)
+            .collect(),
+        value => vec![value],
+    };
+    let texts = items.iter().filter(|item| !fields.is_blank(**item));
+    match texts
+        .map(|item| parse_user_id(*item))
+        .collect::<Option<Vec<_>>>()
+    {
+        Some(texts) if (1..=ITEMS_MAX).contains(&items.len()) => Lookup::Found(texts.join("\n")),
+        _ => Lookup::Unreadable,
+    }
 }
 
 /// Returns the group where the framework stores application data.
@@ -101,6 +138,7 @@ fn enter_session(format: Format, fields: &mut Fields) -> (Framework, Vec<GroupId
         Some(envelope::ADONIS) => Framework::Adonis,
         Some(envelope::ACTIX) if rust::is_actix(fields) => Framework::Actix,
         Some(envelope::TOWER) if rust::is_axum(fields) => Framework::Axum,
+        Some(envelope::AIOHTTP | envelope::PYRAMID | envelope::TOWER) => Framework::Enveloped,
         // Keyv is a store that other Node.js frameworks use.
         Some(envelope::KEYV) => match Framework::detect(format, fields) {
             framework @ (Framework::BetterAuth | Framework::ExpressOpenId | Framework::Node) => {
@@ -166,7 +204,7 @@ fn classify_writer(framework: Framework, format: Format, fields: &Fields, user: 
         }
         AuthJs | BetterAuth => Writer::NewKeyAtLogin,
         Gitea => gitea::classify_writer(fields),
-        Adonis | Starlette | NoBuiltInLogin | Other => Writer::Unknown,
+        Adonis | Enveloped | Starlette | NoBuiltInLogin | Other => Writer::Unknown,
     }
 }
 
@@ -192,7 +230,7 @@ fn find_login(framework: Framework, fields: &Fields) -> Lookup {
         Framework::Roundcube => roundcube::find_user(fields),
         Framework::Spring => spring::find_user(fields),
         // A Django or Flask session may have no framework marker.
-        Framework::Starlette | Framework::Other => authlib(),
+        Framework::Enveloped | Framework::Starlette | Framework::Other => authlib(),
         Framework::Symfony => php::symfony_user(fields),
         Framework::Yii => field("__id"),
         Framework::Php | Framework::Scs | Framework::NoBuiltInLogin => Lookup::Absent,

@@ -148,13 +148,6 @@ fn strip_words<'t>(list: &'static str, text: &'t str) -> impl Iterator<Item = &'
     })
 }
 
-/// Whether a path to the user can lead through a nested group with this name.
-pub(super) fn may_contain_user(name: &str) -> bool {
-    let name = normalize(name);
-    let lists = [QUALIFIERS, OBJECTS, CONTAINERS, ID_FIELDS, NAME_FIELDS];
-    (lists.into_iter()).any(|list| strip_word(list, &name).next().is_some())
-}
-
 pub(super) fn is_login_flag(name: &str) -> bool {
     word_position(LOGIN_FLAGS, &normalize(name)).is_some()
 }
@@ -220,7 +213,7 @@ fn word_position(list: &str, name: &str) -> Option<usize> {
     list.split(' ').position(|word| word == name)
 }
 
-fn normalize(name: &str) -> String {
+pub(super) fn normalize(name: &str) -> String {
     let name = name.strip_prefix(SPRING_ATTRIBUTE_PREFIX).unwrap_or(name);
     name.replace(['_', '-', '.'], "").to_ascii_lowercase()
 }
@@ -231,16 +224,8 @@ mod tests {
     use crate::field_names::may_identify_user;
 
     #[test]
-    fn guess_retains_every_known_name() {
-        let lists = [
-            USER_IDS,
-            USER_NAMES,
-            ID_FIELDS,
-            NAME_FIELDS,
-            AMBIGUOUS_NAMES,
-            LOGIN_FLAGS,
-        ];
-        for name in lists.into_iter().flat_map(|list| list.split(' ')) {
+    fn guess_retains_every_login_flag() {
+        for name in LOGIN_FLAGS.split(' ') {
             assert!(may_identify_user(name.as_bytes()), "{name}");
         }
     }

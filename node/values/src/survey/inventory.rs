@@ -74,15 +74,6 @@ impl FieldInventory {
                 // SimpleSAMLphp stores a login under the name of its authentication source.
                 let is_source = parent == ["authData"]
                     && matches!(value, Value::Group(source) if fields.has(source, "Attributes"));
-                let is_dead_end = || {
-                    matches!(value, Value::Group(_))
-                        && !(parent.is_empty()
-                            || is_source
-                            || common_fields::may_contain_user(name))
-                };
-                if fields.scan().is_guessing && is_dead_end() {
-                    continue;
-                }
                 let masked = mask::mask(if is_source { "*" } else { name });
                 let path = [&parent[..], &[masked]].concat();
                 self.paths.entry(path.clone()).or_default().is_declared |= is_declared;
@@ -135,16 +126,15 @@ impl FieldInventory {
             let id = (rank.is_some() || path == [common_fields::OPENIDC_USER])
                 .then(|| frameworks::parse_user_id(value))
                 .flatten();
-            let is_survey = !fields.scan().is_guessing;
             *field = FieldInfo {
                 is_leaf: true,
                 is_declared: field.is_declared,
                 is_truthy: fields.is_truthy(value),
                 user_rank: rank.filter(|_| id.is_some()),
                 id,
-                is_browser: is_survey && common_fields::is_browser(path, value),
-                is_address: is_survey && common_fields::is_address(path, value),
-                may_be_id_token: is_survey && common_fields::may_be_id_token(path, value),
+                is_browser: common_fields::is_browser(path, value),
+                is_address: common_fields::is_address(path, value),
+                may_be_id_token: common_fields::may_be_id_token(path, value),
             };
         }
     }

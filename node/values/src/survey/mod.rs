@@ -6,7 +6,6 @@ mod common_fields;
 pub(crate) mod guess;
 mod inventory;
 mod key_groups;
-mod key_kind;
 mod mask;
 mod non_session;
 mod pattern;

@@ -130,7 +130,6 @@ fn cache_entries_are_separated_from_sessions() {
     let entries = [
         flask_cache_entry("Ab3dEf"),
         flask_cache_entry(&"<p>Hello, world</p>".repeat(20)),
-        b"1798000000".to_vec(),
         b"!\x80\x05N.".to_vec(),
         b"!\x80\x05K\x07.".to_vec(),
         b"!\x80\x05}\x8c\x02idK\x08s\x85.".to_vec(),
@@ -176,7 +175,7 @@ fn opaque_value_that_may_be_a_login_is_unreadable() {
     for (key, value) in [
         ("cache:1", flask_cache_entry(&"gAAAAAB1".repeat(8))),
         ("cache:1", flask_cache_entry(r#"{"id":"#)),
-        (CTFD_KEY, flask_cache_entry("alice")),
+        ("cache:1", b"7".to_vec()),
         ("token:1", b"7".to_vec()),
     ] {
         assert_eq!(

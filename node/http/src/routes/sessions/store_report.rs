@@ -114,7 +114,7 @@ format!("{} started under the key of a revoked login of the same user, or from a
             .concat();
             (
                 Check::UsersNotSeen,
-                "Curfew cannot identify any users, so revoking a user fails, and a request in flight may undo a logout.",
+                "Curfew cannot identify any users, so if these values include logins, revoking a user fails, and a request in flight may undo a logout.",
             )
         } else if steps.is_empty() {
             (Check::UsersSeen, "")

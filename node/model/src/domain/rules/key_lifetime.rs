@@ -85,7 +85,8 @@ impl StoredLifetime {
         }
     }
 
-    fn exact(ms: u64) -> Self {
+    /// Returns a lifetime that the policy doesn't limit.
+    pub fn exact(ms: u64) -> Self {
         Self {
             requested_ms: ms,
             stored_ms: ms,

@@ -243,8 +243,12 @@ impl State {
     ) -> Session {
         let policy = self.policy();
         let mut idle_timeout_ms = start.idle_timeout_ms.or(policy.idle_timeout_ms);
+        let mut idle_timeout_max_ms = policy.idle_timeout_max_ms;
         let ttl_ms = if start.user_id.is_some() {
             start.ttl_ms.unwrap_or(policy.session_ttl_ms)
+        } else if stored_key.is_some_and(|key| !key.metadata.class.kind.is_session()) {
+            (idle_timeout_ms, idle_timeout_max_ms) = (None, None);
+            start.ttl_ms.unwrap_or(policy.visitor_ttl_ms)
         } else if start.browser.is_some() {
             // A browser's anonymous session lasts while it is used.
             idle_timeout_ms = cap_idle_timeout(idle_timeout_ms, Some(policy.visitor_ttl_ms));
@@ -262,7 +266,7 @@ impl State {
             started_at: entry.at,
             last_seen_at: entry.at,
             expires_at: entry.at.plus_ms(ttl_ms),
-            idle_timeout_ms: cap_idle_timeout(idle_timeout_ms, policy.idle_timeout_max_ms),
+            idle_timeout_ms: cap_idle_timeout(idle_timeout_ms, idle_timeout_max_ms),
             attributes: start.attributes,
             claims: start.claims,
             factors: start.factors,

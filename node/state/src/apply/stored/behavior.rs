@@ -77,6 +77,13 @@ impl State {
         {
             return;
         }
+        // A guess that awaits the reindex may come from an older release's wider rule.
+        if session.is_provisional
+            && self.pending_reindex(session.rev).is_some()
+            && self.classifies_values()
+        {
+            return;
+        }
         let now = self.last_applied_at().0;
         self.update_behavior(&session.client_id, |behavior| {
             behavior.has_stored_session = true;

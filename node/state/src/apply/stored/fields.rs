@@ -16,6 +16,7 @@ use curfew_model::command::{
 };
 use curfew_model::domain::{
     EndCause, LogIndex, RevocationDetails, Session, SessionEnd, SessionFields, StateLimit,
+    ValueClass,
 };
 use curfew_model::paging::page_size;
 
@@ -144,6 +145,36 @@ impl State {
         }
     }
 
+    /// Forgets that Curfew has found an application's users, if it may only have guessed them.
+    pub(crate) fn forget_guessed_logins(&mut self) {
+        for store in Vec::from_iter(self.tables.stores.values().cloned()) {
+            let counts = self.application_stored_counts(&store.application);
+            if store.behavior.has_stored_session
+                && store.fields.user.is_empty()
+                && counts.with_user == counts.guessed
+            {
+                let mut store = ApplicationStore::clone(&store);
+                store.behavior.login_ended_at = None;
+                self.tables.stores.put(store, &mut self.ledger);
+            }
+        }
+    }
+
+    /// Returns the session with another class, or `None` if it has that class already.
+    pub(super) fn reclassify(&self, old: &Session, class: ValueClass) -> Option<Session> {
+        let mut key = key_record(old);
+        let old_class = std::mem::replace(&mut key.metadata.class, class);
+        let mut new = (old_class != class).then(|| old.clone())?;
+        new.stored_key = Some(key);
+        if new.user_id.is_none() && old_class.kind.is_session() != class.kind.is_session() {
+            let policy = self.policy();
+            let idle_timeout_ms = policy.idle_timeout_ms.or(policy.idle_timeout_max_ms);
+            new.idle_timeout_ms = idle_timeout_ms.filter(|_| class.kind.is_session());
+            new.last_seen_at = new.last_seen_at.max(self.last_applied_at());
+        }
+        Some(new)
+    }
+
     /// Starts a reindex, in which the leader parses all stored sessions again.
     pub(crate) fn begin_reindex(&mut self) {
         if !self.stored_counts().is_empty() {
@@ -216,6 +247,12 @@ impl State {
         self.update_session(&old, new.clone());
         if parsed.user_id != new.user_id {
             self.assign_user(entry, &new, parsed.user_id);
+        }
+        if let Some(current) = self.session_by_rev(old.rev)
+            && current.ended.is_none()
+            && let Some(new) = self.reclassify(&current, parsed.class)
+        {
+            self.update_session(&current, new);
         }
         self.retag(entry, old.rev, parsed.tags);
         if let Some(link) = parsed.link {

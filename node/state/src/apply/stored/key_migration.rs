@@ -138,6 +138,7 @@ impl State {
                 metadata: WriteMetadata {
                     database: value.database,
                     is_unreadable: moved.is_unreadable,
+                    class: moved.class,
                     fields_version: self.fields_version(application),
                     ..WriteMetadata::default()
                 },

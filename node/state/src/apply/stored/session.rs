@@ -232,6 +232,7 @@ impl State {
         if put.metadata.is_unreadable {
             put.user_id.clone_from(&login.user_id);
             put.metadata.is_provisional = login.is_provisional;
+            put.metadata.class = key_record(&login).metadata.class;
             if put.writer == SessionWriter::Unknown {
                 put.writer = key_record(&login).writer;
             }
@@ -376,7 +377,8 @@ impl State {
         is_new_login: bool,
     ) -> Result<u64, Rejection> {
         let requested_ms = put.lifetime.ms();
-        let lifetime = self.stored_lifetime(requested_ms, put.user_id.is_some());
+        let lifetime =
+            self.stored_lifetime(requested_ms, put.user_id.is_some(), put.metadata.class);
         self.check_value_size(&put)?;
         // A logout frees the data of its login.
         let freed_bytes = replaced
@@ -448,6 +450,7 @@ impl State {
                 first_rev,
                 copy: put.metadata.copy,
                 unsaved_reads: put.metadata.saves_once_per_read.then_some(0),
+                class: put.metadata.class,
                 ..KeyMetadata::default()
             },
         };
@@ -550,9 +553,11 @@ impl State {
         recent_write_ids.push(write_id(put.session_id));
         let excess = recent_write_ids.len().saturating_sub(RECENT_WRITE_IDS_MAX);
         recent_write_ids.drain(..excess);
+        let reclassified = self.reclassify(existing, put.metadata.class);
+        let current = reclassified.as_ref().unwrap_or(existing);
         let (mut new, ttl_ms) = match put.lifetime {
-            RequestedLifetime::Keep => (existing.clone(), old_ttl_ms),
-            requested => self.with_renewed_ttl(entry, existing, requested.ms()),
+            RequestedLifetime::Keep => (current.clone(), old_ttl_ms),
+            requested => self.with_renewed_ttl(entry, current, requested.ms()),
         };
         self.track_renewal(entry, (existing, old_ttl_ms), (&mut new, ttl_ms));
         if put.metadata.is_unreadable {
@@ -602,7 +607,7 @@ impl State {
         session: &Session,
         requested_ms: Option<u64>,
     ) -> (Session, Option<u64>) {
-        let lifetime = self.stored_lifetime(requested_ms, session.user_id.is_some());
+        let lifetime = self.renewed_lifetime(session, requested_ms);
         let mut new = session.clone();
         if self.has_exact_lifetimes() || !lifetime.is_within_margin(new.expires_at, entry.at) {
             new.expires_at = entry.at.plus_ms(lifetime.stored_ms);

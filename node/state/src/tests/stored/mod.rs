@@ -1,5 +1,6 @@
 //! Stored sessions.
 
+mod classes;
 mod disk_use;
 mod early_expiry;
 mod eviction;

@@ -139,11 +139,9 @@ impl RevokeParams {
             reason: self.options.reason.clone(),
         });
         let totals = finish_revocation(call, &self.selector, &mut written).await?;
-        let summary = self.summarize(call, totals);
         // The users were known when the token was replaced, and the caller must receive that token.
         if written.secret.is_none()
-            && let Err(problem) =
-                (call.service()).ensure_users_known(&self.selector, summary.revoked)
+            && let Err(problem) = (call.service()).ensure_users_known(&self.selector, &totals)
         {
             confirm_silently(call, written, self.confirm).await?;
             return Err(problem);
@@ -151,7 +149,7 @@ impl RevokeParams {
         confirm_and_respond(
             call,
             written,
-            summary,
+            self.summarize(call, totals),
             self.confirm,
             &log_subject(&self.selector),
             subject,
@@ -172,7 +170,7 @@ impl RevokeParams {
         let covered = service.covered_stores(&state, criteria).into_iter();
         let affected_apps = covered.filter(|_| criteria.user_id.is_some());
         let may_have_missed_sessions = |report: &StoreReport| {
-            state.hides_its_users(&report.application)
+            state.lacks_users(&report.application) && state.may_store_logins(&report.application)
                 || report.reading_again
                 || report.unreadable > 0
                 || revoked == 0 && report.may_have_unidentified_logins()
