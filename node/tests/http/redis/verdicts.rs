@@ -156,14 +156,15 @@ fn returned_login_is_reported_after_it_ends_until_the_settings_change() {
 #[test]
 fn actix_identity_needs_no_settings() {
     let mut app = TestApp::new("actix");
-    for ending in [None, Some("DEL KEY"), Some("SET KEY {} XX EX 600")] {
+    let endings = [Some("DEL KEY"), None, Some("SET KEY {} XX EX 600")];
+    for (user, ending) in ["ada", "bob", "cyd"].into_iter().zip(endings) {
         let key = new_key();
         let save = |condition| {
-            format!(r#"SET {key} {{"actix_identity.user_id":"\"ada\""}} {condition} EX 600"#)
+            format!(r#"SET {key} {{"actix_identity.user_id":"\"{user}\""}} {condition} EX 600"#)
         };
         app.assert_replies(&[(&save("NX"), OK)]);
         match ending {
-            None => assert_eq!(app.revoke("ada")["revoked"], 1),
+            None => assert_eq!(app.revoke(user)["revoked"], 1),
             Some(logout) => drop(app.redis.run(&logout.replace("KEY", &key))),
         }
         let read = format!("GET {key}");
