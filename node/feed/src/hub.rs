@@ -737,7 +737,7 @@ fn to_ring_item(cluster: ClusterId, event: &Event) -> Option<RingItem> {
         Event::ClockRecovered(_) => Some(RingItem::ClockRollback),
         Event::SigningKeysRewrapped | Event::Policy { .. } | Event::ApiKeyRevoked(_) => None,
         Event::Changed(_) | Event::Ended(_) | Event::DroppedAtLogout(_) => None,
-        Event::KeyClosed(..) => None,
+        Event::Conflict(_) | Event::KeyClosed(..) => None,
     }
 }
 

@@ -137,7 +137,7 @@ impl ClientState {
             && args.exceeded_limit().is_none();
         let mut uppercase = [0; COMMAND_NAME_MAX_BYTES];
         RedisCommand::find(to_uppercase(args.name(), &mut uppercase))
-            .filter(|command| is_ready && command.is_single_key(args.len()))
+            .filter(|command| is_ready && command.is_single_key(args))
     }
 
     /// Runs independent commands concurrently.

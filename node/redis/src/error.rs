@@ -89,7 +89,7 @@ impl CommandError {
     }
 
     pub(crate) fn is_retryable(&self) -> bool {
-        self.kind.is_some_and(|kind| kind.status() == 503)
+        self.kind.is_some_and(|kind| kind.status() == 503) && self.code() != "OOM"
     }
 
     /// Returns the error code, such as `NOAUTH`.

@@ -94,6 +94,7 @@ pub(crate) struct Args<'a> {
     is_last: bool,
 }
 
+#[derive(Clone)]
 pub(crate) struct OwnedArgs {
     bytes: Vec<u8>,
     ranges: Vec<Range<u32>>,
@@ -410,20 +411,30 @@ impl<'a> Args<'a> {
     }
 
     pub(crate) fn copy_to_owned(&self) -> OwnedArgs {
-        let mut owned = OwnedArgs {
-            bytes: Vec::with_capacity(self.iter_from(0).map(<[u8]>::len).sum()),
-            ranges: Vec::with_capacity(self.len()),
+        let bytes = self.iter_from(0).map(<[u8]>::len).sum();
+        OwnedArgs::new(self.iter_from(0), self.len(), bytes)
+    }
+
+    /// Returns the same command with `key` as its only argument.
+    pub(crate) fn with_single_key(&self, key: &[u8]) -> OwnedArgs {
+        OwnedArgs::new([self.name(), key], 2, self.name().len() + key.len())
+    }
+}
+
+impl OwnedArgs {
+    fn new<'a>(args: impl IntoIterator<Item = &'a [u8]>, count: usize, bytes: usize) -> Self {
+        let mut owned = Self {
+            bytes: Vec::with_capacity(bytes),
+            ranges: Vec::with_capacity(count),
         };
-        for arg in self.iter_from(0) {
+        for arg in args {
             let start = owned.bytes.len();
             owned.bytes.extend_from_slice(arg);
             owned.ranges.push(to_u32_range(start..owned.bytes.len()));
         }
         owned
     }
-}
 
-impl OwnedArgs {
     pub(crate) fn as_args(&self) -> Args<'_> {
         Args {
             bytes: &self.bytes,

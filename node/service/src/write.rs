@@ -10,7 +10,8 @@ use crate::fairness::WritePlace;
 use curfew_consensus::propose::{CommittedWrite, NotApplied, ProposeError, WriteDeadline};
 use curfew_consensus::raft::{CONFIRMS_MAX, Cluster, ConfirmPermit, ConfirmTarget};
 use curfew_model::command::{
-    Command, Outcome, Rejection, ReplayedWrite, RequestGuard, Revoke, SaveOutcome, Selector,
+    Command, Outcome, Rebased, Rejection, ReplayedWrite, RequestGuard, Revoke, SaveOutcome,
+    Selector,
 };
 use curfew_model::command_rules::Deadline;
 use curfew_model::domain::{CommandId, Idempotency, LogIndex, Session, SessionStatus, Timestamp};
@@ -313,6 +314,8 @@ pub struct AppliedWrite {
     pub first_index: Option<LogIndex>,
     /// The number of revoked sessions, or the index passed to [`ServiceCall::record_for_retries`].
     pub count: Option<u64>,
+    /// Replaces `count` if a transaction differed from its draft.
+    pub rebased: Option<Box<Rebased>>,
     /// The start of the lifetime of any JWT in the response.
     pub now: Timestamp,
     pub is_replay: bool,
@@ -328,6 +331,7 @@ impl AppliedWrite {
             index,
             first_index: None,
             count: None,
+            rebased: None,
             now: Timestamp::default(),
             is_replay: false,
             session: None,
@@ -347,6 +351,10 @@ impl AppliedWrite {
             Outcome::Done => Ok(write),
             Outcome::Count(count) => Ok(Self {
                 count: Some(count),
+                ..write
+            }),
+            Outcome::Rebased(rebased) => Ok(Self {
+                rebased: Some(rebased),
                 ..write
             }),
             Outcome::Session(session) => Ok(write.with_session(

@@ -5,11 +5,14 @@ use crate::rows::StateTables;
 use crate::table::Record;
 use curfew_model::command::StoredVersion;
 use curfew_model::domain::{
-    NonSessionContent, SealedSecret, Timestamp, TokenHash, non_session_slot,
+    LogIndex, NonSessionContent, SealedSecret, Timestamp, TokenHash, non_session_slot,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// The IDs reserved for each log entry, which is as many values as one entry can create.
+const IDS_PER_ENTRY: u64 = 512;
 
 /// The approximate memory overhead of a value, in addition to its key and content. It must not
 /// change, because nodes on different releases must compute the same quota usage (G9).
@@ -21,7 +24,7 @@ const SCAN_MAX: usize = 2_000;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct NonSessionValue {
-    pub(crate) id: u64,
+    pub id: u64,
     /// The index of the entry that last wrote this value.
     pub(crate) version: u64,
     /// A copy of the `non_session_era` counter at the last write. If this value has a TTL, it
@@ -59,6 +62,16 @@ impl NonSessionValue {
     }
 
     /// Returns a version that changes with every write to the key.
+    /// Returns the lowest ID of the values that the entry at `index` creates.
+    pub fn first_id_at(index: LogIndex) -> u64 {
+        index.saturating_mul(IDS_PER_ENTRY)
+    }
+
+    /// Returns the index of the entry that created the value with this ID, or an earlier index.
+    pub fn index_of(id: u64) -> LogIndex {
+        id / IDS_PER_ENTRY
+    }
+
     pub fn version(&self) -> StoredVersion {
         StoredVersion {
             rev: self.id,

@@ -115,6 +115,10 @@ rules! {
     pub drops_only_on_evidence since 28;
     /// Only a recognized session has a guessed user or a capped lifetime.
     pub classifies_values since 28;
+    /// A transaction can be applied to values that have changed since it read them.
+    pub rebases_transactions since 28;
+    /// A non-session value's ID shows which entry created it.
+    pub(crate) orders_values_by_entry since 28;
     /// The previous release can no longer read the data.
     pub has_left_previous_release since 28;
 }

@@ -1,7 +1,7 @@
 //! Renews a stored session.
 
 use crate::handle::{Lifetime, StoredSessions};
-use crate::transaction_draft::ActiveSession;
+use crate::transaction_draft::{ActiveSession, StoredValue};
 use crate::write::Condition;
 use curfew_model::command::{
     Command, NonSessionChange, RenewStoredSession, RequestedLifetime, StoredWrite,
@@ -23,6 +23,12 @@ impl StoredSessions<'_> {
             .await
     }
 
+    /// Reads a key for a caller that is about to change its TTL.
+    pub async fn get_to_expire(self, key: &[u8]) -> Result<Option<StoredValue>, Problem> {
+        self.call.caller.require_scope(ApiScope::SessionsWrite)?;
+        self.find(key).await
+    }
+
     async fn expire_once(self, key: &[u8], requested: Lifetime) -> Result<bool, Problem> {
         let is_absolute = matches!(requested, Lifetime::Until(_));
         let lifetime = self.resolve_lifetime(requested);
@@ -40,12 +46,18 @@ impl StoredSessions<'_> {
             |user: Option<&String>, had_ttl: bool| user.is_none() && had_ttl != has_ttl;
         let draft_result = self.with_draft_entry(token, |draft| {
             let had_ttl = draft.value().map(|stored| stored.ttl_ms.is_some());
+            let is_same = |old| is_absolute && self.is_nearly_same_ttl(old, lifetime.ms());
+            let is_same = draft.pending.is_none() && draft.retained_session().is_some_and(is_same);
             draft.has_session().then(|| draft.renew(lifetime))?;
+            draft.is_renewal_needless = is_same;
             let user = draft
                 .retained_session()
                 .and_then(|old| old.session.user_id.as_ref());
             Some(had_ttl.is_some_and(|had_ttl| is_reclassified(user, had_ttl)))
         })?;
+        if let Some((draft, Some(_))) = self.draft.zip(draft_result) {
+            draft.borrow().check_save(token)?;
+        }
         match draft_result {
             Some(Some(true)) => return Box::pin(self.save_again(key, requested)).await,
             Some(renewal) => return Ok(renewal.is_some()),

@@ -116,6 +116,12 @@ impl<'a> StoredSessions<'a> {
     /// Proposes a command that a read depends on. Time spent waiting does not count against its
     /// deadline, and it is safe to retry even if the outcome is unknown.
     pub(crate) async fn write_before_read(self, command: Command) -> Result<(), Problem> {
+        if self
+            .draft
+            .is_some_and(|draft| draft.borrow().replay.is_some())
+        {
+            return Ok(());
+        }
         let write = self.with_fresh_deadline(async |store| store.call.write(command, None).await);
         // Box this rare path to keep the future of every read small.
         match Box::pin(write).await {

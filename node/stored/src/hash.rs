@@ -49,7 +49,7 @@ impl StoredSessions<'_> {
         self.call.caller.require_scope(ApiScope::SessionsWrite)?;
         // `apply` updates a declared hash, so concurrent updates never conflict. Any other needs a
         // transaction, because the node must find the user in the updated value.
-        if self.draft.is_none()
+        if self.draft.is_none_or(|draft| draft.borrow().is_rebasable)
             && self.is_non_session_key(key)
             && let Some(non_session_key) = self.resolve_non_session_key(key).await?
         {

@@ -5,7 +5,6 @@
 use crate::handle::StoredSessions;
 use crate::handle::decrypt_session_key;
 use crate::key_conversion::decrypt_non_session_key;
-use crate::list::NON_SESSION_CURSOR_BASE;
 use crate::non_session::NonSessionKey;
 use crate::transaction_draft::ActiveSession;
 use curfew_crypto::tokens::hash_session_key;
@@ -22,6 +21,8 @@ use curfew_values::ParseStatus;
 use futures::{StreamExt as _, stream};
 use std::collections::HashSet;
 
+/// Cursors at or above this value refer to non-session keys.
+const NON_SESSION_CURSOR_BASE: u64 = 1 << 52;
 /// Maximum revocations to check a batch against.
 const REVOCATIONS_MAX: usize = 100_000;
 /// How much earlier a session may expire here than in the source, to allow for transfer time.

@@ -34,6 +34,6 @@ pub use list::ListedKey;
 pub use reindex::reindex_while_leading;
 pub use requests::recent_reads::RecentReads;
 pub use store::Store;
-pub use transaction::WatchedKeys;
+pub use transaction::{Unwatched, WatchedKeys};
 pub use transaction_draft::StoredValue;
 pub use write::Condition;

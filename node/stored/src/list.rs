@@ -16,14 +16,10 @@ use curfew_service::error::{Kind, Problem};
 use curfew_service::fairness::{LISTING_BYTES, wait_for_bytes};
 use curfew_service::scope::ApiScope;
 use curfew_service::write::partial_write_error;
-use curfew_state::{NonSessionValue, SessionData};
+use curfew_state::NonSessionValue;
 use curfew_values::StoredHash;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-/// Cursors at or above this value refer to non-session keys. JavaScript can still represent them
-/// exactly.
-pub(crate) const NON_SESSION_CURSOR_BASE: u64 = 1 << 52;
 
 pub struct ListedKey {
     pub key: Vec<u8>,
@@ -31,56 +27,60 @@ pub struct ListedKey {
 }
 
 impl StoredSessions<'_> {
-    /// Returns a page of keys: sessions, oldest first, then non-session keys. The scan starts and
-    /// ends at cursor 0, and any page may be empty.
+    /// Returns a page of keys. The scan starts and ends at cursor 0, and any page may be empty.
+    ///
+    /// The cursor is the index of the entry that created a session or a record. A key that is
+    /// replaced or converted therefore moves ahead of every cursor, so no scan misses it.
     pub async fn keys(self, cursor: u64, count: usize) -> Result<(Vec<ListedKey>, u64), Problem> {
         self.call.caller.require_scope(ApiScope::SessionsRead)?;
-        if cursor == 0 {
-            self.catch_up().await?;
-        }
         wait_for_bytes(self.call.caller, LISTING_BYTES).await;
-        if cursor != 0 {
-            self.call.service.ensure_fresh()?;
-        }
-        if let Some(from) = cursor.checked_sub(NON_SESSION_CURSOR_BASE) {
-            return self.list_non_session_keys(from, count);
-        }
-        let (page, next) = self.session_page(cursor, count, Some(self.database));
-        let keys =
-            page.iter().map(|(session, data)| {
-                let key = decrypt_session_key(self.call.service, session, data);
-                let is_hash = StoredHash::has_signature(&data.data.0);
-                key.map(|key| ListedKey { key, is_hash }).ok_or_else(|| {
+        self.catch_up().await?;
+        let now = self.call.now();
+        let (mut sessions, mut records, next) = {
+            let state = self.call.state();
+            let is_listed = |session: &Session| self.is_listed(session, Some(self.database));
+            let (sessions, next_rev) = state.stored_sessions_page(is_listed, now, cursor, count);
+            let mut records = Vec::new();
+            let has_records = state.non_session_counts(self.application()).values > 0;
+            let mut next_id = has_records.then_some(NonSessionValue::first_id_at(cursor));
+            // One entry's records can't be split between pages.
+            while let Some(id) = next_id.filter(|id| NonSessionValue::index_of(*id) <= cursor) {
+                let page;
+                (page, next_id) = state.scan_non_session_values(self.application(), now, id, count);
+                records.extend(page);
+            }
+            let next = next_rev
+                .into_iter()
+                .chain(next_id.map(NonSessionValue::index_of));
+            (sessions, records, next.min())
+        };
+        let is_on_page = |index| next.is_none_or(|next| index < next);
+        sessions.retain(|(session, _)| is_on_page(session.rev));
+        records.retain(|value| {
+            value.database == self.database && is_on_page(NonSessionValue::index_of(value.id))
+        });
+        let service = self.call.service;
+        let sessions =
+            sessions.iter().map(|(session, data)| {
+                let key = decrypt_session_key(service, session, data).ok_or_else(|| {
                 Problem::new(Kind::ClusterSecretMissing, format!(
                     "the key of session {} is encrypted under a cluster secret that this node \
                      lacks, so the list would be incomplete; add that secret to the nodes and run \
                      `curfew secret rewrap`",
                     session.id
                 ))
-            })
             });
-        let next = next.or_else(|| {
-            self.has_non_session_values()
-                .then_some(NON_SESSION_CURSOR_BASE)
+                (key, &data.data.0)
+            });
+        let records = records.iter().map(|value| {
+            let key = decrypt_non_session_key(service, value);
+            (key.ok_or_else(missing_secret_error), &value.content.value.0)
+        });
+        let keys = sessions.chain(records).map(|(key, value)| {
+            let is_hash = StoredHash::has_signature(value);
+            key.map(|key| ListedKey { key, is_hash })
         });
         Ok((keys.collect::<Result<_, _>>()?, next.unwrap_or(0)))
-    }
-
-    fn list_non_session_keys(
-        self,
-        from: u64,
-        count: usize,
-    ) -> Result<(Vec<ListedKey>, u64), Problem> {
-        let (mut page, next) = self.non_session_page(from, count);
-        page.retain(|value| value.database == self.database);
-        let keys = page.iter().map(|value| {
-            let key = decrypt_non_session_key(self.call.service, value)
-                .ok_or_else(missing_secret_error)?;
-            let is_hash = StoredHash::has_signature(&value.content.value.0);
-            Ok(ListedKey { key, is_hash })
-        });
-        let keys = keys.collect::<Result<_, Problem>>()?;
-        Ok((keys, next.map_or(0, |next| NON_SESSION_CURSOR_BASE + next)))
     }
 
     pub(crate) fn has_non_session_values(self) -> bool {
@@ -125,9 +125,7 @@ impl StoredSessions<'_> {
         Ok(counts.filter(|(_, (keys, _))| *keys > 0).collect())
     }
 
-    /// Deletes anonymous sessions and undeclared records. User sessions and declared keys are deleted
-    /// only if the caller may revoke every user's sessions. `selected_database_only` restricts this to
-    /// the selected database.
+    /// Deletes every key of the selected database, or of all databases.
     pub async fn clear(self, selected_database_only: bool) -> Result<(), Problem> {
         let call = self.call;
         call.caller.require_scope(ApiScope::SessionsRevoke)?;
@@ -166,7 +164,14 @@ impl StoredSessions<'_> {
     ) -> Result<(), Problem> {
         let mut cursor = 0;
         while cursor <= last {
-            let (page, next) = self.session_page(cursor, LISTED_SESSIONS_MAX, label);
+            let is_listed = |session: &Session| self.is_listed(session, label);
+            let now = self.call.now();
+            let (page, next) = (self.call.state()).stored_sessions_page(
+                is_listed,
+                now,
+                cursor,
+                LISTED_SESSIONS_MAX,
+            );
             let revs = |has_user: bool| -> Vec<LogIndex> {
                 let sessions = page.iter().map(|(session, _)| session);
                 let matches = sessions
@@ -175,15 +180,15 @@ impl StoredSessions<'_> {
             };
             let anonymous_revs = revs(false);
             let user_revs = revs(true);
-            if !anonymous_revs.is_empty() {
-                *removed += self.write(Command::DropVisitors(anonymous_revs)).await?;
-            }
-            if !user_revs.is_empty() && self.call.caller.scopes.contains(ApiScope::AdminWrite) {
+            if !user_revs.is_empty() {
                 let applied = self
                     .call
                     .revoke(Selector::Listed(user_revs), Some("FLUSHDB"))
                     .await?;
                 *removed += applied.count.unwrap_or(0);
+            }
+            if !anonymous_revs.is_empty() {
+                *removed += self.write(Command::DropVisitors(anonymous_revs)).await?;
             }
             cursor = next.unwrap_or(LogIndex::MAX);
             tokio::task::yield_now().await;
@@ -197,26 +202,18 @@ impl StoredSessions<'_> {
         label: Option<u16>,
         removed: &mut u64,
     ) -> Result<(), Problem> {
-        let may_delete = |value: &NonSessionValue| {
-            self.call.caller.scopes.contains(ApiScope::AdminWrite)
-                || (decrypt_non_session_key(self.call.service, value))
-                    .is_some_and(|key| !self.is_non_session_key(&key))
-        };
         let mut next = self.has_non_session_values().then_some(0);
         while let Some(from) = next {
             let mut page;
             (page, next) = self.non_session_page(from, LISTED_SESSIONS_MAX);
-            page.retain(|value| {
-                value.version().data_version <= last
-                    && label.is_none_or(|label| label == value.database)
-                    && may_delete(value)
-            });
+            next = next.filter(|id| NonSessionValue::index_of(*id) <= last);
+            page.retain(|value| label.is_none_or(|label| label == value.database));
             let deletions = page
                 .iter()
                 .map(|value| self.build_non_session_deletion(value, NonSessionChange::Delete));
             let transaction = Transaction {
-                read_set: Vec::new(),
                 writes: deletions.map(StoredWrite::NonSession).collect(),
+                ..Transaction::default()
             };
             if !page.is_empty() {
                 *removed += self
@@ -230,26 +227,9 @@ impl StoredSessions<'_> {
         Ok(())
     }
 
-    fn session_page(
-        self,
-        from: LogIndex,
-        count: usize,
-        label: Option<u16>,
-    ) -> (Vec<(Arc<Session>, SessionData)>, Option<LogIndex>) {
-        let is_accessible = |session: &Session| {
-            let has_label = |label| {
-                session
-                    .stored_key
-                    .is_some_and(|key| key.metadata.database == label)
-            };
-            self.call
-                .caller
-                .can_access_session(Access::StoredKeys, session)
-                && label.is_none_or(has_label)
-        };
-        let now = self.call.now();
-        self.call
-            .state()
-            .stored_sessions_page(is_accessible, now, from, count)
+    fn is_listed(self, session: &Session, database: Option<u16>) -> bool {
+        let stored_in = session.stored_key.map(|key| key.metadata.database);
+        (self.call.caller).can_access_session(Access::StoredKeys, session)
+            && (database.is_none() || database == stored_in)
     }
 }

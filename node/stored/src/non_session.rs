@@ -98,9 +98,18 @@ impl StoredSessions<'_> {
 
     /// Deletes the key's record in the transaction, because a session is about to replace it.
     pub(crate) async fn remove_record_in_draft(self, key: &[u8]) -> Result<(), Problem> {
+        let draft = self.draft.expect("only transactions call this");
+        let token = self.token(key)?;
+        draft.borrow().check_save(token)?;
         if let Some(key) = self.resolve_non_session_key(key).await? {
-            self.update_non_session(key, NonSessionChange::Delete)
-                .await?;
+            let position = draft.borrow().non_session_writes.len();
+            if self
+                .update_non_session(key, NonSessionChange::Delete)
+                .await?
+                > 0
+            {
+                draft.borrow_mut().replaced_records.insert(position);
+            }
         }
         Ok(())
     }
@@ -218,10 +227,13 @@ impl StoredSessions<'_> {
         change: NonSessionChange,
     ) -> Result<i64, Problem> {
         if let Some(draft) = self.draft {
-            let (new, result, needs_write) = self.preview(key, &change)?;
-            if needs_write {
+            let (new, result, needs_write) = self.preview(key, &change).inspect_err(|_| {
+                draft.borrow_mut().exact_keys.insert(key.slot);
+            })?;
+            // A change that has no effect here may have one on a newer value.
+            if needs_write || draft.borrow().is_rebasable {
                 let write = self.build_non_session_write(key, change);
-                draft.borrow_mut().write_non_session(key.slot, new, write);
+                draft.borrow_mut().write_non_session(key.slot, new, write)?;
             }
             return Ok(result);
         }

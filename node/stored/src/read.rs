@@ -32,14 +32,6 @@ impl StoredSessions<'_> {
         Ok(value.map(|value| Bytes::copy_from_slice(&value)))
     }
 
-    /// Returns a key's remaining TTL to a caller that is about to change it. Returns `None` if the
-    /// key is missing, and `Some(None)` if the application has set no TTL.
-    #[allow(clippy::option_option, reason = "the two have different meanings")]
-    pub async fn ttl_for_update(self, key: &[u8]) -> Result<Option<Option<u64>>, Problem> {
-        self.call.caller.require_scope(ApiScope::SessionsWrite)?;
-        Ok(self.find(key).await?.map(|stored| stored.ttl_ms))
-    }
-
     pub(crate) async fn find(self, key: &[u8]) -> Result<Option<StoredValue>, Problem> {
         self.retry_if_moved(async || self.find_once(key).await)
             .await

@@ -84,6 +84,7 @@ impl StoredSessions<'_> {
     async fn remove_sessions(self, keys: &[&[u8]], tokens: &[TokenHash]) -> Result<u64, Problem> {
         self.clear_anonymous_reads(tokens);
         if self.draft.is_some() {
+            self.exclude_from_import(tokens).await?;
             let removed = tokens
                 .iter()
                 .map(|token| self.with_draft_entry(*token, |draft| u64::from(draft.remove())));

@@ -1,6 +1,7 @@
 //! What a node keeps in memory for all of its stored sessions.
 
 use crate::requests::closed_keys::ClosedKeys;
+use crate::requests::key_locks::KeyLocks;
 use crate::{key_conversion, value_reader};
 use curfew_model::command::ClosedKey;
 use curfew_model::domain::{LogIndex, NonSessionPatterns, Session, TokenHash};
@@ -25,6 +26,12 @@ impl Store {
     pub fn on_key_closed(&self, index: LogIndex, key: &ClosedKey, now: BootTime) {
         self.closed_keys.push(index, key, now);
     }
+
+    pub fn on_conflict(&self, keys: &[TokenHash]) {
+        for key in keys {
+            self.key_locks.record_conflict(*key);
+        }
+    }
 }
 
 impl StoredValues for Store {
@@ -44,25 +51,5 @@ impl StoredValues for Store {
         patterns: &NonSessionPatterns,
     ) -> Result<ConversionCounts, Problem> {
         key_conversion::count_conversions(service, application, patterns)
-    }
-}
-
-/// A fixed set of locks, selected by a key's hash. They only reduce conflicts between transactions,
-/// so no guarantee depends on them.
-pub(crate) struct KeyLocks(Box<[tokio::sync::Mutex<()>]>);
-
-impl KeyLocks {
-    pub(crate) async fn lock(
-        &self,
-        TokenHash([high, low, ..]): TokenHash,
-    ) -> tokio::sync::MutexGuard<'_, ()> {
-        let slot = usize::from(u16::from_be_bytes([high, low]));
-        self.0[slot % self.0.len()].lock().await
-    }
-}
-
-impl Default for KeyLocks {
-    fn default() -> Self {
-        Self((0..4_096).map(|_| tokio::sync::Mutex::default()).collect())
     }
 }

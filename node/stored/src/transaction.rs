@@ -1,18 +1,20 @@
-//! Writes that depend on earlier reads: `GETDEL`, `SET` with `GET`, and the commands after `WATCH`.
+//! Atomic commands and transactions.
 //!
-//! The node runs the operations against a draft. A single log entry then checks the versions of all
-//! the keys involved and applies the writes. If a key has changed, the node starts over. To avoid most of these
-//! conflicts, transactions on the same key and node commit one at a time.
+//! The node runs the commands against a draft. A single log entry then checks the versions of the
+//! keys and applies the writes (`state/src/apply/stored/transaction.rs`). If a key has changed, the
+//! node starts over. `requests/key_locks.rs` avoids most of these conflicts.
 //!
-//! `state/src/apply/stored/transaction.rs` applies the entry.
+//! Without `WATCH`, most writes don't depend on the values that the draft has read: `INCR` adds to
+//! any number. Such a key is *rebasable*. If it has changed, the entry is applied anyway and returns
+//! the newer value, and the node *replays* the commands on that value to get their replies.
 
 use crate::handle::StoredSessions;
-use crate::transaction_draft::{SessionDraft, TransactionDraft};
+use crate::transaction_draft::{FailedWrite, SessionDraft, TransactionDraft};
 use crate::write::map_key_conflict;
 use curfew_consensus::propose::NotApplied;
 use curfew_model::command::{
-    Command, MovedLogin, PutCondition, RemoveCondition, RequestedLifetime, StoreSession,
-    StoredVersion, StoredWrite, Transaction,
+    Command, MovedLogin, NonSessionChange, PutCondition, Rebased, RemoveCondition,
+    RequestedLifetime, StoreSession, StoredVersion, StoredWrite, Transaction,
 };
 use curfew_model::domain::{ProviderLink, TokenHash, non_session_slot};
 use curfew_service::error::{Kind, Problem, problems};
@@ -33,6 +35,30 @@ impl WatchedKeys {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
+}
+
+/// The most data that a transaction without `WATCH` puts in one log entry.
+const VALUES_MAX_BYTES: usize = 2 << 20;
+/// The most updates of declared hashes in such an entry. `apply` rewrites the hash for each one.
+const HASH_UPDATES_MAX: usize = 1_000;
+
+/// Describes a transaction without `WATCH`.
+#[derive(Clone, Copy)]
+pub struct Unwatched {
+    /// Whether to try it without a read barrier. The log entry checks what it has read.
+    pub is_write_only: bool,
+    /// Whether its writes to one key can succeed without those to another.
+    pub has_independent_keys: bool,
+}
+
+/// The result of an attempt to commit a draft.
+enum Attempt {
+    Committed,
+    /// The draft has been rewound, and the commands must be replayed.
+    Rebased,
+    Conflict,
+    /// A single log entry can't do what the commands would do separately. Nothing was written.
+    DoesNotFit,
 }
 
 impl StoredSessions<'_> {
@@ -81,8 +107,11 @@ impl StoredSessions<'_> {
         self,
         operation: impl AsyncFn(StoredSessions<'_>) -> Result<T, E>,
     ) -> Result<T, E> {
-        if self.draft.is_some() {
-            return operation(self).await;
+        if let Some(draft) = self.draft {
+            let outer = std::mem::replace(&mut draft.borrow_mut().is_reading_exactly, true);
+            let result = operation(self).await;
+            draft.borrow_mut().is_reading_exactly = outer;
+            return result;
         }
         let result = self
             .run_if_unchanged(&WatchedKeys::default(), operation)
@@ -96,26 +125,103 @@ impl StoredSessions<'_> {
         watched: &WatchedKeys,
         operation: impl AsyncFn(StoredSessions<'_>) -> Result<T, E>,
     ) -> Result<Option<T>, E> {
+        self.run(watched, None, operation).await
+    }
+
+    /// Like [`Self::atomically`], but returns `None` without writing if the operation doesn't fit in
+    /// one log entry. Only its nested calls to [`Self::atomically`] may base a write on a value.
+    pub async fn run_if_it_fits<T, E: From<Problem>>(
+        self,
+        unwatched: Unwatched,
+        operation: impl AsyncFn(StoredSessions<'_>) -> Result<T, E>,
+    ) -> Result<Option<T>, E> {
+        if !self.call.state().rebases_transactions() {
+            return Ok(None);
+        }
+        self.run(&WatchedKeys::default(), Some(unwatched), operation)
+            .await
+    }
+
+    pub fn is_in_transaction(self) -> bool {
+        self.draft.is_some()
+    }
+
+    async fn run<T, E: From<Problem>>(
+        self,
+        watched: &WatchedKeys,
+        unwatched: Option<Unwatched>,
+        operation: impl AsyncFn(StoredSessions<'_>) -> Result<T, E>,
+    ) -> Result<Option<T>, E> {
+        let clock = &self.call.service.clock;
         let mut guard = None;
+        let mut has_conflicted = false;
+        let mut may_skip_barrier = unwatched.is_some_and(|unwatched| unwatched.is_write_only);
         loop {
-            self.catch_up().await?;
+            let mut started = clock.boot();
+            let is_current = !std::mem::take(&mut may_skip_barrier);
+            if is_current {
+                self.catch_up().await?;
+            }
             if !self.versions_match(&self.with_other_kinds(watched.0.clone())) {
                 return Ok(None);
             }
-            let draft = RefCell::default();
-            let result = operation(StoredSessions {
+            let draft = RefCell::new(TransactionDraft {
+                is_rebasable: unwatched.is_some_and(|unwatched| unwatched.has_independent_keys),
+                ..TransactionDraft::default()
+            });
+            let result = match operation(StoredSessions {
                 draft: Some(&draft),
                 ..self
             })
-            .await?;
-            let draft = draft.into_inner();
-            if let Some(key) = draft.first_key().filter(|_| guard.is_none()) {
-                guard = Some(self.store.key_locks.lock(key).await);
+            .await
+            {
+                Err(_) if !is_current => continue,
+                result => result?,
+            };
+            let mut draft = draft.into_inner();
+            if let Some(problem) = draft.rejection.take() {
+                return unwatched.map(|_| None).ok_or_else(|| E::from(problem));
             }
-            if self.commit(watched, draft).await? {
-                return Ok(Some(result));
+            let may_conflict = |token: &TokenHash| {
+                has_conflicted
+                    || !draft.is_rebasable
+                    || draft.exact_keys.contains(token)
+                    || (draft.keys.iter()).any(|key| key.token == *token && key.is_removed)
+            };
+            let mut keys = draft.read_set().into_iter().map(|(token, _)| token);
+            if guard.is_none()
+                && let Some(key) = keys.find(may_conflict)
+            {
+                guard = Some(self.store.key_locks.lock(key, clock).await);
+                started = clock.boot();
             }
-            if self.call.arrival.is_late(self.call.service.clock.boot()) {
+            let attempt = self
+                .commit(watched, &mut draft, unwatched.is_some(), is_current)
+                .await?;
+            if let Some(turn) =
+                guard.take_if(|_| matches!(attempt, Attempt::Committed | Attempt::Rebased))
+            {
+                turn.finish(started, clock.boot());
+            }
+            match attempt {
+                Attempt::Committed => return Ok(Some(result)),
+                Attempt::Rebased => {
+                    let draft = RefCell::new(draft);
+                    let store = StoredSessions {
+                        draft: Some(&draft),
+                        recent_reads: None,
+                        ..self
+                    };
+                    let replayed = operation(store).await.map_err(|_| {
+                        Problem::new(Kind::OutcomeUnknown, "the transaction's replies were lost")
+                    });
+                    return Ok(Some(replayed?));
+                }
+                Attempt::DoesNotFit if is_current => return Ok(None),
+                Attempt::DoesNotFit => {}
+                Attempt::Conflict => has_conflicted = true,
+            }
+            if self.call.arrival.is_late(clock.boot()) {
                 return Err(Problem::from(NotApplied::TooOld).into());
             }
         }
@@ -158,43 +264,53 @@ impl StoredSessions<'_> {
         self.call.state().versions_match(read_set, now)
     }
 
-    /// Returns `false` without writing if a key has changed.
+    /// `may_split` allows [`Attempt::DoesNotFit`]. `is_current` says whether the draft followed a
+    /// read barrier.
     async fn commit(
         self,
         watched: &WatchedKeys,
-        mut draft: TransactionDraft,
-    ) -> Result<bool, Problem> {
-        if let Some(problem) = draft.rejection {
-            return Err(problem);
-        }
-        let session_reads = draft.keys.iter().map(|key| {
-            (
-                key.token,
-                key.original.as_ref().map(|original| original.version),
-            )
-        });
-        let non_session_reads = draft
-            .non_session_keys
-            .iter()
-            .map(|key| (key.slot, key.original_version));
-        let mut read_set = self.with_other_kinds(watched.0.clone());
-        read_set.extend(self.with_other_kinds(session_reads.chain(non_session_reads).collect()));
-        if !self.versions_match(&read_set) {
-            return Ok(false);
-        }
+        draft: &mut TransactionDraft,
+        may_split: bool,
+        is_current: bool,
+    ) -> Result<Attempt, Problem> {
         // A log entry can start only one session. Put watched keys first, so that a competing
         // transaction sees the conflict.
         draft
             .keys
             .sort_by_key(|key| watched.0.iter().all(|(token, _)| *token != key.token));
-        let non_session_writes = draft
-            .non_session_writes
-            .drain(..)
-            .map(StoredWrite::NonSession);
-        let mut writes = non_session_writes.collect::<Vec<_>>();
+        let non_session_writes = draft.take_non_session_writes().into_iter();
+        let mut writes: Vec<_> = non_session_writes.map(StoredWrite::NonSession).collect();
         let mut starts = Vec::new();
         for key in &draft.keys {
+            let count = writes.len() + starts.len();
             self.add_writes(key, &mut writes, &mut starts).await?;
+            // A skipped renewal relies on the current expiration time.
+            if count == writes.len() + starts.len() && key.lifetime != RequestedLifetime::Keep {
+                draft.exact_keys.insert(key.token);
+            }
+        }
+        let mut read_set = self.with_other_kinds(watched.0.clone());
+        read_set.extend(self.with_other_kinds(draft.read_set()));
+        let rebasable = draft.rebasable_keys();
+        let now = self.call.now();
+        let rebasable_keys = rebasable.as_deref().unwrap_or_default();
+        let values = (self.call.state()).changed_values(&read_set, rebasable_keys, now);
+        let Some(values) = values else {
+            return Ok(Attempt::Conflict);
+        };
+        if writes.is_empty() && starts.is_empty() {
+            return Ok(match is_current {
+                false => Attempt::DoesNotFit,
+                true if values.is_empty() => Attempt::Committed,
+                true => {
+                    draft.rewind(values, Vec::new());
+                    Attempt::Rebased
+                }
+            });
+        }
+        let late_saves = self.find_late_saves(&writes, &starts);
+        if may_split && !(fits_in_one_entry(&writes, &starts) && late_saves.is_empty()) {
+            return Ok(Attempt::DoesNotFit);
         }
         // If a rename spanned two entries, a revocation between them would miss the session.
         if starts
@@ -206,7 +322,6 @@ impl StoredSessions<'_> {
                 "a transaction after WATCH that renames a key cannot start another session; no changes were made",
             ));
         }
-        let late_saves = self.find_late_saves(&writes, &starts);
         let start_count = u64::from(!starts.is_empty());
         // A save that removes or changes the user also ends a login.
         let replaced = draft.keys.iter().filter_map(|key| {
@@ -219,60 +334,92 @@ impl StoredSessions<'_> {
         let replaced: Vec<_> = replaced.collect();
         let mut starts = starts.into_iter().map(StoredWrite::Store);
         writes.extend(starts.next());
-        if writes.is_empty() {
-            return Ok(true);
-        }
         let removed = draft
             .keys
             .iter()
             .filter(|key| key.is_removed)
-            .filter_map(|key| key.original.as_ref());
-        self.audit_revocations(
-            removed
-                .clone()
-                .map(|original| &original.session)
-                .chain(replaced),
-        );
+            .filter_map(|key| Some(&key.original.as_ref()?.session));
         let is_single_key = draft.keys.len() == 1
             && draft
                 .non_session_keys
                 .iter()
                 .all(|key| key.slot == non_session_slot(self.application(), &draft.keys[0].token));
         let may_skip = draft.may_skip_renewal
+            && !may_split
             && watched.is_empty()
             && writes.iter().all(|write| self.can_skip(write));
-        let is_committed = match self
-            .write_transaction(Transaction { read_set, writes }, &mut starts)
+        let saved_keys: Vec<_> = (writes.iter())
+            .map(|write| {
+                (
+                    write.saved_key(),
+                    matches!(write, StoredWrite::NonSession(_)),
+                )
+            })
+            .collect();
+        let transaction = Transaction {
+            read_set,
+            writes,
+            rebasable,
+        };
+        let result = match self
+            .write_transaction(transaction, &mut starts, may_split)
             .await
         {
+            Err(problem) if problem.kind() == Kind::VersionMismatch => {
+                return Ok(Attempt::Conflict);
+            }
             Err(problem) if may_skip && problem.kind() == Kind::DiskFull => {
                 self.report_skipped_renewal();
-                return Ok(true);
+                return Ok(Attempt::Committed);
             }
-            result => result?,
+            // Each command must get its own error.
+            Err(problem)
+                if may_split
+                    && problem.kind() != Kind::OutcomeUnknown
+                    && (problem.is_storage_full() || problem.kind().status() != 503) =>
+            {
+                return Ok(Attempt::DoesNotFit);
+            }
+            result => result,
         };
-        if is_committed {
+        self.audit_revocations(removed.clone().chain(replaced));
+        let rebased = result?;
+        if rebased
+            .as_ref()
+            .is_none_or(|rebased| rebased.failures.is_empty())
+        {
             metrics::counter!(names::SESSIONS_STARTED_TOTAL).increment(start_count);
-            metrics::counter!(names::SESSIONS_REVOKED_TOTAL).increment(removed.count() as u64);
-            self.write_remaining(starts).await?;
-            for (token, _) in &late_saves {
-                let tombstone = self
-                    .call
-                    .state()
-                    .last_dropped_save(token, self.application());
-                self.report_late_write(tombstone);
-            }
-            if late_saves.iter().any(|(_, may_be_login)| *may_be_login) {
-                return Err(if is_single_key {
-                    problems::late_save()
-                } else {
-                    partial_write_error(PARTIAL_WRITE_MESSAGE, &problems::late_save())
-                });
-            }
-        } else {
-            self.call.audit.discard();
         }
-        Ok(is_committed)
+        metrics::counter!(names::SESSIONS_REVOKED_TOTAL).increment(removed.count() as u64);
+        self.write_remaining(starts).await?;
+        for (token, _) in &late_saves {
+            let tombstone = self
+                .call
+                .state()
+                .last_dropped_save(token, self.application());
+            self.report_late_write(tombstone);
+        }
+        if late_saves.iter().any(|(_, may_be_login)| *may_be_login) {
+            return Err(if is_single_key {
+                problems::late_save()
+            } else {
+                partial_write_error(PARTIAL_WRITE_MESSAGE, &problems::late_save())
+            });
+        }
+        let Some(Rebased { values, failures }) = rebased else {
+            return Ok(Attempt::Committed);
+        };
+        let failures = failures.into_iter().filter_map(|(position, rejection)| {
+            let key @ (token, is_non_session) = *saved_keys.get(position)?;
+            let earlier = saved_keys[..position].iter().filter(|other| **other == key);
+            Some(FailedWrite {
+                token: token?,
+                earlier_writes: is_non_session.then(|| earlier.count()),
+                problem: map_key_conflict(problems::from_rejection(rejection)),
+            })
+        });
+        draft.rewind(values, failures.collect());
+        Ok(Attempt::Rebased)
     }
 
     async fn add_writes(
@@ -293,6 +440,7 @@ impl StoredSessions<'_> {
         let Some(pending) = &key.pending else {
             let renew = key
                 .retained_session()
+                .filter(|_| !key.is_renewal_needless)
                 .and_then(|current| self.renew_command(current, key.lifetime));
             writes.extend(renew.map(StoredWrite::Renew));
             return Ok(());
@@ -359,23 +507,31 @@ impl StoredSessions<'_> {
         updates.chain(starts).filter_map(late_save).collect()
     }
 
-    /// If the entry hits a limit, this still applies the logouts among the `later` writes.
+    /// If the entry hits a limit, this still applies the logouts among the `later` writes, unless
+    /// the caller `may_split` the transaction to do that.
     async fn write_transaction(
         self,
         transaction: Transaction,
         later: impl Iterator<Item = StoredWrite>,
-    ) -> Result<bool, Problem> {
+        may_split: bool,
+    ) -> Result<Option<Rebased>, Problem> {
         let mut logouts = self.select_logouts(&transaction.writes);
         let total = transaction.writes.len() as u64;
-        match self.write(Command::Transaction(transaction)).await {
-            Ok(applied) if applied == total => Ok(true),
+        self.call.catch_up_if_stale().await?;
+        match self
+            .call
+            .write(Command::Transaction(transaction), None)
+            .await
+        {
+            Ok(applied) if applied.count.is_none_or(|count| count == total) => {
+                Ok(applied.rebased.map(|rebased| *rebased))
+            }
             Ok(_) => {
                 let cause = Problem::invalid_field("a cluster limit has been reached");
                 let problem = partial_write_error(PARTIAL_WRITE_MESSAGE, &cause);
                 Err(self.finish_logouts(later, problem).await)
             }
-            Err(problem) if problem.kind() == Kind::VersionMismatch => Ok(false),
-            Err(problem) if problem.is_storage_full() => {
+            Err(problem) if problem.is_storage_full() && !may_split => {
                 // `apply` has tried the entry's own logouts, unless a full disk kept it out of the log.
                 logouts.retain(|_| problem.kind() == Kind::DiskFull);
                 Err(self
@@ -427,6 +583,23 @@ impl StoredSessions<'_> {
         }
         problem
     }
+}
+
+fn fits_in_one_entry(writes: &[StoredWrite], starts: &[StoreSession]) -> bool {
+    let mut bytes: usize = starts.iter().map(|put| put.data.0.len()).sum();
+    let mut hash_updates = 0;
+    for write in writes {
+        match write {
+            StoredWrite::Store(put) => bytes += put.data.0.len(),
+            StoredWrite::NonSession(write) => match &write.change {
+                NonSessionChange::Set(set) => bytes += set.value.0.len(),
+                NonSessionChange::UpdateHash(_) => hash_updates += 1,
+                _ => {}
+            },
+            StoredWrite::End(_) | StoredWrite::Renew(_) => {}
+        }
+    }
+    starts.len() <= 1 && bytes <= VALUES_MAX_BYTES && hash_updates <= HASH_UPDATES_MAX
 }
 
 const PARTIAL_WRITE_MESSAGE: &str = "only some of the transaction's writes were applied";

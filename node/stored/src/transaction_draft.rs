@@ -1,13 +1,15 @@
 //! Tracks a transaction's reads and pending writes.
 
 use bytes::Bytes;
-use curfew_model::command::{NonSessionWrite, RequestedLifetime, StoredVersion};
+use curfew_model::command::{
+    ChangedValue, NonSessionChange, NonSessionWrite, RequestedLifetime, StoredVersion,
+};
 use curfew_model::domain::{
     ImportOrigin, LogIndex, NonSessionContent, ProviderLink, Session, Timestamp, TokenHash,
 };
 use curfew_service::error::Problem;
 use curfew_state::{NonSessionValue, SessionData};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Maximum keys per transaction, because they must all fit in one log entry.
@@ -73,8 +75,26 @@ pub(crate) struct TransactionDraft {
     pub(crate) non_session_writes: Vec<NonSessionWrite>,
     /// Set if the transaction cannot fit in one log entry, in which case nothing is written.
     pub(crate) rejection: Option<Problem>,
+    /// The deletions in `non_session_writes` that only make room for a session.
+    pub(crate) replaced_records: BTreeSet<usize>,
     /// Whether a transaction that only renews keys succeeds even if the disk is full.
     pub(crate) may_skip_renewal: bool,
+    /// Whether the writes may be applied to newer values than the draft has read.
+    pub(crate) is_rebasable: bool,
+    /// The keys that can't be rebased, because a write depends on what the draft has read.
+    pub(crate) exact_keys: BTreeSet<TokenHash>,
+    /// Whether the current command's writes depend on its reads.
+    pub(crate) is_reading_exactly: bool,
+    /// Set while the commands run again after their commit, to compute the replies.
+    pub(crate) replay: Option<Vec<FailedWrite>>,
+}
+
+/// A write that `apply` rejected, along with the key's later writes.
+pub(crate) struct FailedWrite {
+    pub(crate) token: TokenHash,
+    /// The number of earlier writes to the non-session key, or `None` for a session.
+    pub(crate) earlier_writes: Option<usize>,
+    pub(crate) problem: Problem,
 }
 
 pub(crate) struct SessionDraft {
@@ -87,13 +107,15 @@ pub(crate) struct SessionDraft {
     pub(crate) is_converted: bool,
     pub(crate) pending: Option<PendingValue>,
     pub(crate) lifetime: RequestedLifetime,
+    /// Whether `lifetime` nearly repeats the TTL of `original`.
+    pub(crate) is_renewal_needless: bool,
     first_used_at: Timestamp,
 }
 
 pub(crate) struct NonSessionDraft {
     pub(crate) slot: TokenHash,
-    /// The value's version when the transaction first used the key.
-    pub(crate) original_version: Option<StoredVersion>,
+    /// The value when the transaction first used the key.
+    pub(crate) original: Option<Arc<NonSessionValue>>,
     /// The content with pending writes applied.
     pub(crate) content: Option<NonSessionContent>,
 }
@@ -118,9 +140,99 @@ pub(crate) struct RenamedSession {
 }
 
 impl TransactionDraft {
-    pub(crate) fn first_key(&self) -> Option<TokenHash> {
-        let session = self.keys.first().map(|key| key.token);
-        session.or(self.non_session_keys.first().map(|key| key.slot))
+    /// Returns the version of each key when the transaction first used it.
+    pub(crate) fn read_set(&self) -> Vec<(TokenHash, Option<StoredVersion>)> {
+        let sessions =
+            (self.keys.iter()).map(|key| (key.token, key.original.as_ref().map(|old| old.version)));
+        let records = (self.non_session_keys.iter())
+            .map(|key| (key.slot, key.original.as_ref().map(|old| old.version())));
+        sessions.chain(records).collect()
+    }
+
+    /// Returns the keys whose value may change before the transaction commits.
+    pub(crate) fn rebasable_keys(&self) -> Option<Vec<TokenHash>> {
+        self.is_rebasable.then(|| {
+            let keys = self.read_set().into_iter();
+            keys.filter_map(|(token, version)| version.and(Some(token)))
+                .filter(|token| !self.exact_keys.contains(token))
+                .collect()
+        })
+    }
+
+    /// Takes the writes to non-session keys. A record that a session replaces is left to that
+    /// session's save, so that it survives if the save fails.
+    pub(crate) fn take_non_session_writes(&mut self) -> Vec<NonSessionWrite> {
+        let mut writes = std::mem::take(&mut self.non_session_writes);
+        for position in std::mem::take(&mut self.replaced_records).into_iter().rev() {
+            let token = writes[position].token;
+            if (self.keys.iter()).any(|key| key.token == token && key.pending.is_some())
+                && writes[position + 1..]
+                    .iter()
+                    .all(|later| later.token != token)
+            {
+                writes.remove(position);
+            }
+        }
+        writes
+    }
+
+    /// Discards the pending writes, and starts over from the values that the commit found.
+    pub(crate) fn rewind(&mut self, values: Vec<ChangedValue>, failures: Vec<FailedWrite>) {
+        self.replay = Some(failures);
+        for key in &mut self.keys {
+            key.remove();
+            key.is_removed = false;
+        }
+        for key in &mut self.non_session_keys {
+            key.content = key.original.as_ref().map(|old| old.content.clone());
+        }
+        for ChangedValue {
+            token,
+            value,
+            expires_at,
+            ttl_ms,
+        } in values
+        {
+            if let Some(key) = self
+                .non_session_keys
+                .iter_mut()
+                .find(|key| key.slot == token)
+            {
+                key.content = Some(NonSessionContent {
+                    value,
+                    expires_at,
+                    origin: None,
+                });
+            } else if let Some(key) = self.keys.iter_mut().find(|key| key.token == token)
+                && let Some(old) = &mut key.original
+            {
+                let read_at = key.first_used_at;
+                old.value = Some(StoredValue {
+                    value: Bytes::from(value.0),
+                    ttl_ms: ttl_ms
+                        .zip(expires_at)
+                        .map(|(ms, at)| ms.min(at.ms_since(read_at))),
+                    expires_at,
+                    read_at,
+                });
+            }
+        }
+    }
+
+    /// During a replay, fails if `apply` rejected the save of this session.
+    pub(crate) fn check_save(&self, token: TokenHash) -> Result<(), Problem> {
+        self.check_write(token, || None)
+    }
+
+    fn check_write(
+        &self,
+        token: TokenHash,
+        earlier_writes: impl Fn() -> Option<usize>,
+    ) -> Result<(), Problem> {
+        let mut failures = self.replay.iter().flatten();
+        let failure =
+            failures.find(|write| write.token == token && write.earlier_writes == earlier_writes());
+        failure.map_or(Ok(()), |write| Err(write.problem.clone()))
     }
 
     /// Returns the entry for a session key, calling `load` on first use.
@@ -130,6 +242,8 @@ impl TransactionDraft {
         first_used_at: Timestamp,
         load: impl FnOnce() -> Result<Option<ActiveSession>, Problem>,
     ) -> Result<&mut SessionDraft, Problem> {
+        self.exact_keys
+            .extend(self.is_reading_exactly.then_some(token));
         if let Some(index) = self.keys.iter().position(|key| key.token == token) {
             return Ok(&mut self.keys[index]);
         }
@@ -141,6 +255,7 @@ impl TransactionDraft {
             is_converted: false,
             pending: None,
             lifetime: RequestedLifetime::Keep,
+            is_renewal_needless: false,
             first_used_at,
         }))
     }
@@ -151,6 +266,8 @@ impl TransactionDraft {
         slot: TokenHash,
         load: impl FnOnce() -> Result<Option<Arc<NonSessionValue>>, Problem>,
     ) -> Result<&NonSessionDraft, Problem> {
+        self.exact_keys
+            .extend(self.is_reading_exactly.then_some(slot));
         if let Some(index) = self
             .non_session_keys
             .iter()
@@ -162,15 +279,17 @@ impl TransactionDraft {
         let original = load()?;
         Ok(self.non_session_keys.push_mut(NonSessionDraft {
             slot,
-            original_version: original.as_ref().map(|value| value.version()),
-            content: original.map(|value| value.content.clone()),
+            content: original.as_ref().map(|value| value.content.clone()),
+            original,
         }))
     }
 
     /// Returns whether a non-session key has a value, or `None` if the transaction hasn't used it.
     pub(crate) fn has_non_session_value(&self, slot: TokenHash) -> Option<bool> {
-        let key = self.non_session_keys.iter().find(|key| key.slot == slot)?;
-        Some(key.content.is_some())
+        let key = self.non_session_keys.iter().find(|key| key.slot == slot);
+        // A replay must not see the values that were created after the first run.
+        (key.is_some() || self.replay.is_some())
+            .then(|| key.is_some_and(|key| key.content.is_some()))
     }
 
     /// Queues a write to a non-session key, which the transaction must already have read.
@@ -179,13 +298,30 @@ impl TransactionDraft {
         slot: TokenHash,
         content: Option<NonSessionContent>,
         write: NonSessionWrite,
-    ) {
+    ) -> Result<(), Problem> {
+        // Each update of an undeclared hash saves the whole value, so keep only the last in a row.
+        if let Some(last) = self.non_session_writes.last_mut()
+            && last.token == write.token
+            && let NonSessionChange::Set(old) = &mut last.change
+            && let NonSessionChange::Set(new) = &write.change
+            && old.must_exist.is_none()
+            && new.must_exist.is_none()
+            && new.lifetime == RequestedLifetime::Keep
+        {
+            old.value = new.value.clone();
+        } else {
+            self.check_write(write.token, || {
+                let earlier = self.non_session_writes.iter();
+                Some(earlier.filter(|other| other.token == write.token).count())
+            })?;
+            self.non_session_writes.push(write);
+        }
         let key = self
             .non_session_keys
             .iter_mut()
             .find(|key| key.slot == slot);
         key.expect("the key was read before").content = content;
-        self.non_session_writes.push(write);
+        Ok(())
     }
 
     fn ensure_capacity(&mut self) -> Result<(), Problem> {

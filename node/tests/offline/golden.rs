@@ -1040,7 +1040,13 @@ fn application_commands() -> Vec<Command> {
         rev: 1,
         ttl_ms: None,
     });
-    let transaction = |read_set, writes| Command::Transaction(Transaction { read_set, writes });
+    let transaction = |read_set, writes| {
+        Command::Transaction(Transaction {
+            read_set,
+            writes,
+            rebasable: None,
+        })
+    };
     let version = StoredVersion::new(&session(None), 3);
     vec![
         Command::AddApplication(add),
@@ -1263,6 +1269,7 @@ fn level_22_commands() -> Vec<Command> {
         writes: vec![StoredWrite::NonSession(write(NonSessionChange::Expire(
             None,
         )))],
+        rebasable: None,
     }));
     commands.push(Command::SetFields(SetFields {
         application: application(),
@@ -1988,6 +1995,13 @@ fn level_28_matches_golden_bytes() {
             &[Rejection::Superseded(overlap), Rejection::ClaimsTooLarge],
         ),
         golden_line("totals", &totals),
+        golden_line(
+            "rebasable transaction",
+            &Transaction {
+                rebasable: Some(vec![TokenHash([3; 32])]),
+                ..Transaction::default()
+            },
+        ),
     ]);
     let classes = [
         ValueKind::Session,
@@ -2084,9 +2098,19 @@ fn outcomes_match_golden_bytes() {
         Outcome::Count(3),
         Outcome::Replayed(replayed),
     ];
+    let rebased = Rebased {
+        values: vec![ChangedValue {
+            token: TokenHash([3; 32]),
+            value: Blob([7].into()),
+            expires_at: Some(Timestamp(5)),
+            ttl_ms: Some(4),
+        }],
+        failures: vec![(1, Rejection::AlreadyInUse)],
+    };
     let outcomes: Vec<Outcome> = successes
         .into_iter()
         .chain(rejections.iter().cloned().map(Outcome::Rejected))
+        .chain([Outcome::Rebased(Box::new(rebased))])
         .collect();
     let lines: Vec<_> = outcomes
         .iter()

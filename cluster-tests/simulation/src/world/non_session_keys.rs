@@ -60,6 +60,7 @@ pub(super) fn build_command(
                     LOCK,
                     NonSessionChange::Delete,
                 ))],
+                rebasable: None,
             })
         }
     }

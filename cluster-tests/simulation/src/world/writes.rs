@@ -223,7 +223,7 @@ pub(super) fn to_response(result: &Result<CommittedWrite, ProposeError>) -> Resp
                 .map(|session| session_number(session.id));
             return session.map_or(Response::Rejected, Response::Replayed);
         }
-        Outcome::Done => (0, None),
+        Outcome::Done | Outcome::Rebased(_) => (0, None),
         Outcome::Count(count) if SaveOutcome::decode(*count) == SaveOutcome::Refused => {
             return Response::Rejected;
         }
@@ -285,6 +285,7 @@ fn build_command(node: &Node, call: CallNumber, request: Request) -> Option<Comm
                     StoredWrite::End(build_removal(from)),
                     StoredWrite::Store(build_save(&state, call, to)),
                 ],
+                rebasable: None,
             })
         }
         Request::Increment | Request::Lock | Request::Unlock => {

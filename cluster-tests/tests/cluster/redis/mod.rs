@@ -1,5 +1,6 @@
 //! Applications store their sessions over the Redis protocol.
 
+mod differential;
 mod failover;
 mod late_writes;
 mod mixed_protocols;

@@ -722,6 +722,8 @@ tagged! {
         4 => Rejected(Rejection),
         /// A write with the same `Idempotency-Key` was already applied.
         5 => Replayed(ReplayedWrite),
+        /// A transaction was applied, but not exactly as it was drafted.
+        6 => Rebased(Box<Rebased>) since 28,
     }
 }
 
@@ -729,6 +731,14 @@ impl From<SaveOutcome> for Outcome {
     fn from(outcome: SaveOutcome) -> Self {
         Self::Count(outcome.encode())
     }
+}
+
+/// How an applied transaction differed from its draft. The proposer uses this to correct its replies.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+pub struct Rebased {
+    pub values: Vec<ChangedValue>,
+    /// The position of each key's first failed write. The key's later writes were skipped.
+    pub failures: Vec<(usize, Rejection)>,
 }
 
 /// The original result of an idempotent write, returned on retry.
@@ -840,6 +850,8 @@ tagged! {
 /// these events.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Event {
+    /// A transaction on these keys was rejected because one of them had changed.
+    Conflict(Vec<TokenHash>),
     Revoked(Arc<RevocationEntry>),
     /// A session was patched or extended. Previously issued JWTs do not reflect the change.
     Changed(LogIndex),

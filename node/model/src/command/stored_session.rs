@@ -271,12 +271,28 @@ pub struct ApplicationRead {
 
 /// An optimistic transaction. If any key in the read set has changed, `apply` rejects all of the
 /// writes with `VersionConflict`.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Transaction {
     /// The hash and version of each key that was read. The version is `None` if the key was empty.
     pub read_set: Vec<(TokenHash, Option<StoredVersion>)>,
     /// The writes, in order. Only the last one can start a session.
     pub writes: Vec<StoredWrite>,
+    /// The keys in the read set whose value may have changed, because only the replies depend on it.
+    /// If this is set, a save that hits a limit doesn't stop the writes to other keys, and the
+    /// outcome can be `Rebased`.
+    #[serde(with = "Since::<28>")]
+    pub rebasable: Option<Vec<TokenHash>>,
+}
+
+/// A key's content just before a transaction that read an older version.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ChangedValue {
+    /// The key's hash in the read set.
+    pub token: TokenHash,
+    pub value: Blob,
+    pub expires_at: Option<Timestamp>,
+    /// The TTL that the application requested for a session.
+    pub ttl_ms: Option<u64>,
 }
 
 /// The version of a stored session, which changes on every write to its key.
@@ -307,6 +323,17 @@ tagged! {
         2 => End(EndStoredSession),
         3 => Renew(RenewStoredSession),
         4 => NonSession(NonSessionWrite) since 22,
+    }
+}
+
+impl StoredWrite {
+    /// Returns the hash of the key, if the write saves a session or changes a non-session key.
+    pub fn saved_key(&self) -> Option<TokenHash> {
+        match self {
+            Self::Store(put) => Some(put.token),
+            Self::NonSession(write) => Some(write.token),
+            Self::End(_) | Self::Renew(_) => None,
+        }
     }
 }
 

@@ -61,6 +61,10 @@ impl UnsentReplies {
         Ok(())
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Records that only `bytes` of encoded replies are left.
     pub(crate) fn reduce_to(&mut self, bytes: usize) {
         self.bytes = bytes;

@@ -4,7 +4,7 @@ use super::call::{CommandCall, CommandReply, is_option};
 use super::lifetime::TimeUnit;
 use crate::error::{CommandError, CommandResult};
 use crate::reply::Reply;
-use curfew_stored::{Lifetime, StoredSessions};
+use curfew_stored::{Lifetime, StoredSessions, StoredValue};
 
 /// The `TTL` reply for a missing key.
 const NO_KEY: i64 = -2;
@@ -34,7 +34,10 @@ pub(crate) async fn expire_at_ms(call: CommandCall<'_>) -> CommandReply {
 /// `PERSIST key`
 pub(crate) async fn persist(call: CommandCall<'_>) -> CommandReply {
     let is_changed = call.store.atomically(async |store| {
-        let has_expiry = store.ttl_for_update(call.key()).await?.flatten().is_some();
+        let has_expiry = store
+            .get_to_expire(call.key())
+            .await?
+            .is_some_and(|stored| stored.ttl_ms.is_some());
         CommandResult::Ok(has_expiry && store.expire(call.key(), Lifetime::Policy).await?)
     });
     Ok(is_changed.await?.into())
@@ -64,8 +67,7 @@ async fn get_expiry(call: CommandCall<'_>, unit: TimeUnit) -> CommandReply {
     let Some(stored) = call.store.get(call.key()).await? else {
         return Ok(Reply::Integer(NO_KEY));
     };
-    let policy_ttl_ms = stored.expires_at.map(|at| at.ms_since(stored.read_at));
-    let Some(remaining_ms) = stored.ttl_ms.or(policy_ttl_ms) else {
+    let Some(remaining_ms) = remaining_ms(&stored) else {
         return Ok(Reply::Integer(NO_EXPIRY));
     };
     // Redis rounds to the nearest second.
@@ -77,6 +79,12 @@ async fn get_expiry(call: CommandCall<'_>, unit: TimeUnit) -> CommandReply {
         TimeUnit::UnixMilliseconds => stored.read_at.plus_ms(remaining_ms).0,
     };
     Ok(Reply::Integer(i64::try_from(time).unwrap_or(i64::MAX)))
+}
+
+/// Returns what `TTL` reports, which may be the lifetime that the policy gives a session.
+fn remaining_ms(stored: &StoredValue) -> Option<u64> {
+    let policy_ttl_ms = stored.expires_at.map(|at| at.ms_since(stored.read_at));
+    stored.ttl_ms.or(policy_ttl_ms)
 }
 
 async fn set_expiry(call: CommandCall<'_>, unit: TimeUnit) -> CommandReply {
@@ -96,29 +104,32 @@ async fn set_expiry(call: CommandCall<'_>, unit: TimeUnit) -> CommandReply {
     if conditions.is_empty() {
         return Ok(apply(call.store).await?.into());
     }
-    let is_changed = call.store.atomically(async |store| {
-        if !store.is_non_session_key(call.key()) {
+    let is_declared = call.store.is_non_session_key(call.key());
+    let apply_if_allowed = async |store: StoredSessions<'_>| {
+        if !is_declared {
             store.allow_skipped_renewal();
         }
-        let is_allowed = |current| {
-            conditions
-                .iter()
-                .all(|condition| condition.allows(current, time.remaining_ms(now)))
+        let is_allowed = |stored| {
+            (conditions.iter()).all(|condition| condition.allows(&stored, time.remaining_ms(now)))
         };
-        CommandResult::Ok(
-            store
-                .ttl_for_update(call.key())
-                .await?
-                .is_some_and(is_allowed)
-                && apply(store).await?,
-        )
-    });
-    Ok(is_changed.await?.into())
+        let stored = store.get_to_expire(call.key()).await?;
+        CommandResult::Ok(stored.is_some_and(is_allowed) && apply(store).await?)
+    };
+    // Every transaction notices if a declared key gains or loses its TTL, so a busy counter's
+    // `EXPIRE NX` needn't conflict with its increments.
+    let compares_times = conditions.contains(&ExpireCondition::Later)
+        || conditions.contains(&ExpireCondition::Earlier);
+    let is_changed = if is_declared && !compares_times && call.store.is_in_transaction() {
+        apply_if_allowed(call.store).await
+    } else {
+        call.store.atomically(apply_if_allowed).await
+    };
+    Ok(is_changed?.into())
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum ExpireCondition {
-    /// `NX`: the key has no expiration time.
+    /// `NX`: the application has set no expiration time.
     WithoutExpiry,
     /// `XX`: the key has an expiration time.
     WithExpiry,
@@ -162,10 +173,10 @@ impl ExpireCondition {
         )))
     }
 
-    /// `current` is `None` for a session that lasts as long as the policy allows.
-    fn allows(self, current: Option<u64>, new: u64) -> bool {
+    fn allows(self, stored: &StoredValue, new: u64) -> bool {
+        let current = remaining_ms(stored);
         match self {
-            Self::WithoutExpiry => current.is_none(),
+            Self::WithoutExpiry => stored.ttl_ms.is_none(),
             Self::WithExpiry => current.is_some(),
             Self::Later => current.is_some_and(|current| new > current),
             Self::Earlier => current.is_none_or(|current| new < current),

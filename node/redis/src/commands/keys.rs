@@ -179,9 +179,9 @@ impl<'a> ScanOptions<'a> {
             if is_option(option, "MATCH") {
                 options.pattern = value;
             } else if is_option(option, "COUNT") {
-                let count =
-                    usize::try_from(parse_integer(value)?).map_err(|_| CommandError::SYNTAX)?;
-                options.count = count.clamp(1, PAGE_SIZE);
+                let count = usize::try_from(parse_integer(value)?).ok();
+                let count = count.filter(|count| *count > 0);
+                options.count = count.ok_or(CommandError::SYNTAX)?.min(PAGE_SIZE);
             } else if is_option(option, "TYPE") {
                 options.type_filter = Some(value);
             } else {

@@ -1,10 +1,14 @@
 //! The table of supported commands.
 
-use super::call::{CommandCall, CommandReply};
+use super::call::{BATCH_KEYS_MAX, CommandCall, CommandReply, parse_integer};
+use super::lifetime::TimeUnit;
 use super::{counters, expiry, hashes, info, keys, scripts, server, strings};
 use crate::reply::Reply;
+use crate::request::Args;
 use curfew_service::fairness::wait_for_bytes;
+use curfew_stored::Unwatched;
 use futures::future::LocalBoxFuture;
+use std::ops::Range;
 
 pub(crate) struct RedisCommand {
     /// The uppercase name.
@@ -13,6 +17,17 @@ pub(crate) struct RedisCommand {
     arity: (usize, usize),
     accesses_keys: bool,
     handler: for<'a> fn(CommandCall<'a>) -> LocalBoxFuture<'a, CommandReply>,
+}
+
+/// The keys that a command uses.
+pub(crate) enum KeyUse {
+    None,
+    /// The keys in these arguments, as a unit.
+    Together(Range<usize>),
+    /// The key in each argument, separately.
+    Each,
+    /// Every key of a database.
+    All,
 }
 
 const ANY: usize = usize::MAX;
@@ -137,7 +152,13 @@ impl RedisCommand {
         }
         let caller = call.store.call.caller;
         wait_for_bytes(caller, call.args.iter_from(1).map(<[u8]>::len).sum()).await;
-        let reply = (self.handler)(call).await?;
+        let has_several_keys = (3..=BATCH_KEYS_MAX + 1).contains(&call.args.len())
+            && matches!(self.key_use(call.args), KeyUse::Each);
+        let reply = if has_several_keys && !call.store.is_in_transaction() {
+            Box::pin(self.run_atomically(call)).await?
+        } else {
+            (self.handler)(call).await?
+        };
         let is_repeatable = self.is_read_only()
             || matches!(
                 self.name,
@@ -149,18 +170,54 @@ impl RedisCommand {
         Ok(reply)
     }
 
-    /// Whether a call with `arg_count` arguments accesses only the key in its first argument.
-    pub(crate) fn is_single_key(&self, arg_count: usize) -> bool {
-        let uses_other_keys = [
-            "DBSIZE", "EVAL", "EVALSHA", "FLUSHALL", "FLUSHDB", "KEYS", "MEMORY", "RENAME",
-            "RENAMENX", "SCAN",
-        ]
-        .contains(&self.name);
-        let takes_multiple_keys = self.arity == (2, ANY) && self.name != "GETEX";
-        self.accesses_keys
-            && !uses_other_keys
-            && self.accepts_arg_count(arg_count)
-            && (!takes_multiple_keys || arg_count == 2)
+    async fn run_atomically(&self, call: CommandCall<'_>) -> CommandReply {
+        let unwatched = Unwatched {
+            is_write_only: self.is_write_only(),
+            has_independent_keys: true,
+        };
+        let atomic = call.store.run_if_it_fits(unwatched, async |store| {
+            (self.handler)(CommandCall::new(store, call.connection, call.args)).await
+        });
+        match atomic.await? {
+            Some(reply) => Ok(reply),
+            None => (self.handler)(call).await,
+        }
+    }
+
+    /// Whether the command never counts as an application's read of a session.
+    pub(crate) fn is_write_only(&self) -> bool {
+        let prefixes = [
+            "SET", "PSET", "DE", "UNLINK", "INCR", "HSET", "HMSET", "HINCR", "HDEL",
+        ];
+        !self.accesses_keys
+            || prefixes.iter().any(|prefix| self.name.starts_with(prefix))
+            || TimeUnit::from_command(self.name).is_some()
+    }
+
+    pub(crate) fn key_use(&self, args: Args<'_>) -> KeyUse {
+        match self.name {
+            _ if !self.accesses_keys => KeyUse::None,
+            "DBSIZE" | "FLUSHALL" | "FLUSHDB" | "KEYS" | "SCAN" => KeyUse::All,
+            "DEL" | "EXISTS" | "MGET" | "TOUCH" | "UNLINK" => KeyUse::Each,
+            "RENAME" | "RENAMENX" => KeyUse::Together(1..3),
+            "MEMORY" => KeyUse::Together(2..3),
+            "EVAL" | "EVALSHA" => {
+                let count = args.get(2).and_then(|count| parse_integer(count).ok());
+                let count = count.and_then(|count| usize::try_from(count).ok());
+                KeyUse::Together(3..3 + count.unwrap_or(0).min(args.len()))
+            }
+            _ => KeyUse::Together(1..2),
+        }
+    }
+
+    /// Whether the call accesses only the key in its first argument.
+    pub(crate) fn is_single_key(&self, args: Args<'_>) -> bool {
+        self.accepts_arg_count(args.len())
+            && match self.key_use(args) {
+                KeyUse::Together(keys) => keys == (1..2),
+                KeyUse::Each => args.len() == 2,
+                KeyUse::None | KeyUse::All => false,
+            }
     }
 
     pub(crate) fn accepts_arg_count(&self, arg_count: usize) -> bool {

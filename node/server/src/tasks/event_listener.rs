@@ -77,6 +77,7 @@ impl Listener for EventListener {
         }
         for event in events {
             match event {
+                Event::Conflict(keys) => self.store.on_conflict(keys),
                 Event::DroppedAtLogout(item) => {
                     let name = telemetry::names::LOGOUT_ITEMS_DROPPED_TOTAL;
                     metrics::counter!(name, "item" => item.name()).increment(1);

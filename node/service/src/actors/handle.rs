@@ -322,6 +322,7 @@ impl Actors {
                 Event::SigningKeysRewrapped
                 | Event::ApiKeyRevoked(_)
                 | Event::DroppedAtLogout(_)
+                | Event::Conflict(_)
                 | Event::KeyClosed(..) => {}
                 Event::ClockRecovered(_) => {
                     // Setting the clock back revokes every session and invalidates the timestamps

@@ -158,7 +158,7 @@ impl ServiceCall<'_> {
                 ..
             }) => (session, true),
             Outcome::Rejected(rejection) => return Err(credential_error(rejection, self.now())),
-            Outcome::Done | Outcome::Count(_) | Outcome::Replayed(_) => {
+            Outcome::Done | Outcome::Count(_) | Outcome::Replayed(_) | Outcome::Rebased(_) => {
                 return Err(problems::unexpected_outcome("extend"));
             }
         };

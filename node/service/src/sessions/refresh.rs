@@ -101,7 +101,9 @@ impl ServiceCall<'_> {
                 Err(Problem::new(Kind::RefreshTokenReused, detail))
             }
             Outcome::Rejected(rejection) => Err(credential_error(rejection, self.now())),
-            Outcome::Done | Outcome::Replayed(_) => Err(problems::unexpected_outcome("refresh")),
+            Outcome::Done | Outcome::Replayed(_) | Outcome::Rebased(_) => {
+                Err(problems::unexpected_outcome("refresh"))
+            }
         }
     }
 }

@@ -51,6 +51,8 @@ pub(super) struct Importer {
     known_keys: HashMap<TokenHash, KnownKey>,
     /// Keys in this pass that cannot be imported.
     skipped: HashSet<TokenHash>,
+    /// How many of those are hashes with expiring fields.
+    expiring_hashes: u64,
     passes: u32,
     /// Results for keys that are not in `known_keys`.
     counts: ImportCounts,
@@ -73,6 +75,7 @@ impl Importer {
             started_at: clock.boot(),
             clock,
             known_keys: HashMap::new(),
+            expiring_hashes: 0,
             passes: 0,
             counts: ImportCounts::default(),
         }
@@ -95,6 +98,7 @@ impl Importer {
         self.skipped.clear();
         self.counts.other_types.clear();
         self.counts.too_long = 0;
+        self.expiring_hashes = 0;
         let changes = self.copy_sessions(console, read_after, meter)?;
         let mut deleted = self.prune_missing_keys();
         if self.passes == 1 {
@@ -113,6 +117,7 @@ impl Importer {
         for known in self.known_keys.values() {
             self.counts.add(known.result);
         }
+        self.counts.rejected += self.expiring_hashes;
         self.counts
     }
 
@@ -220,6 +225,11 @@ impl Importer {
             }
             _ if !self.skipped.insert(token) => {}
             SourceValue::TooLong => self.counts.too_long += 1,
+            SourceValue::ExpiringFields => {
+                self.expiring_hashes += 1;
+                let reason = "it is a hash whose fields have their own expiration times, which Curfew doesn't support";
+                self.counts.error.get_or_insert_with(|| reason.to_owned());
+            }
             SourceValue::UnsupportedType(name) => {
                 *self.counts.other_types.entry(name).or_default() += 1
             }

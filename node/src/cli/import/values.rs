@@ -6,7 +6,7 @@ use super::connection::{command_error, unexpected_reply};
 use super::pool::ConnectionPool;
 use curfew_platform::clock::{BootTime, Clock};
 use curfew_values::StoredHash;
-use redis::{FromRedisValue as _, Value};
+use redis::{Cmd, FromRedisValue as _, Value};
 use std::collections::BTreeMap;
 
 const REDIRECTS_MAX: usize = 16;
@@ -25,6 +25,8 @@ pub(super) enum SourceValue {
         read_at: BootTime,
     },
     TooLong,
+    /// A hash that has a field with its own TTL, which Curfew can't keep.
+    ExpiringFields,
     UnsupportedType(String),
 }
 
@@ -54,8 +56,14 @@ pub(super) fn read(
             let values = route.query_each(pool, "GET", &keys)?;
             let lifetimes = route.query_each(pool, "PTTL", &keys)?;
             for (key, (value, ttl)) in keys.into_iter().zip(values.into_iter().zip(lifetimes)) {
-                let value = route.resolve_hash(pool, &key, value)?;
-                let redirect = value.as_ref().and_then(|value| route.parse_redirect(value));
+                let value = match route.resolve_hash(pool, &key, value)? {
+                    Ok(value) => value,
+                    Err(skipped) => {
+                        page.push((key, skipped));
+                        continue;
+                    }
+                };
+                let redirect = route.parse_redirect(&value);
                 if let Some(next) = redirect.or_else(|| route.parse_redirect(&ttl)) {
                     pending.entry(next).or_default().push(key);
                 } else if let Some(value) = route.parse_value(pool, &key, (value, ttl), read_at)? {
@@ -81,12 +89,21 @@ impl ValueRoute {
         command: &str,
         keys: &[Vec<u8>],
     ) -> Result<Vec<Value>, CliError> {
+        let commands = keys.iter().map(|key| redis::cmd(command).arg(key).clone());
+        self.query(pool, commands)
+    }
+
+    fn query(
+        &self,
+        pool: &mut ConnectionPool,
+        queries: impl IntoIterator<Item = Cmd>,
+    ) -> Result<Vec<Value>, CliError> {
         let mut commands = redis::pipe();
-        for key in keys {
+        for query in queries {
             if self.needs_asking {
                 commands.cmd("ASKING");
             }
-            commands.cmd(command).arg(key);
+            commands.add_command(query);
         }
         let replies = pool.with_connection(&self.endpoint, |redis| redis.pipeline(&commands))?;
         match replies.first() {
@@ -96,25 +113,44 @@ impl ValueRoute {
         }
     }
 
-    /// Replaces the `WRONGTYPE` reply for a hash with the encoded hash. Returns `None` if the hash
-    /// has too many fields.
+    /// Replaces the `WRONGTYPE` reply for a hash with the encoded hash, or returns the reason why
+    /// the hash can't be imported.
     fn resolve_hash(
         &self,
         pool: &mut ConnectionPool,
         key: &[u8],
         reply: Value,
-    ) -> Result<Option<Value>, CliError> {
+    ) -> Result<Result<Value, SourceValue>, CliError> {
         if !is_wrong_type(&reply) {
-            return Ok(Some(reply));
+            return Ok(Ok(reply));
         }
-        let key = [key.to_vec()];
-        Ok(match self.query_each(pool, "HLEN", &key)?.remove(0) {
-            Value::Int(HASH_FIELDS_MAX..) => None,
-            Value::Int(_) => Some(encode_hash(
-                self.query_each(pool, "HGETALL", &key)?.remove(0),
-            )),
-            redirect if self.parse_redirect(&redirect).is_some() => Some(redirect),
-            _ => Some(reply),
+        let keys = [key.to_vec()];
+        let reply = match self.query_each(pool, "HLEN", &keys)?.remove(0) {
+            Value::Int(HASH_FIELDS_MAX..) => return Ok(Err(SourceValue::TooLong)),
+            Value::Int(_) => self.query_each(pool, "HGETALL", &keys)?.remove(0),
+            redirect if self.parse_redirect(&redirect).is_some() => return Ok(Ok(redirect)),
+            _ => return Ok(Ok(reply)),
+        };
+        let Ok(fields) = BTreeMap::<Vec<u8>, Vec<u8>>::from_redis_value_ref(&reply) else {
+            return Ok(Ok(reply));
+        };
+        if fields.is_empty() {
+            return Ok(Ok(Value::Nil));
+        }
+        let mut hash = StoredHash::default();
+        let mut query = redis::cmd("HPTTL");
+        query.arg(key).arg("FIELDS").arg(fields.len());
+        for (name, content) in &fields {
+            hash.0.insert(name, content);
+            query.arg(name);
+        }
+        let lifetimes = self.query(pool, [query])?.remove(0);
+        Ok(if self.parse_redirect(&lifetimes).is_some() {
+            Ok(lifetimes)
+        } else if has_expiring_field(&self.endpoint, &lifetimes)? {
+            Err(SourceValue::ExpiringFields)
+        } else {
+            Ok(Value::BulkString(hash.encode()))
         })
     }
 
@@ -137,21 +173,18 @@ impl ValueRoute {
         &self,
         pool: &mut ConnectionPool,
         key: &[u8],
-        replies: (Option<Value>, Value),
+        replies: (Value, Value),
         read_at: BootTime,
     ) -> Result<Option<SourceValue>, CliError> {
         match replies {
-            (Some(reply), _) if is_wrong_type(&reply) => self.fetch_type(pool, key),
-            (Some(Value::ServerError(error)), _) => {
-                Err(command_error(&self.endpoint, "GET", &error))
-            }
+            (reply, _) if is_wrong_type(&reply) => self.fetch_type(pool, key),
+            (Value::ServerError(error), _) => Err(command_error(&self.endpoint, "GET", &error)),
             (_, Value::ServerError(error)) => Err(command_error(&self.endpoint, "PTTL", &error)),
-            (Some(Value::Nil), _) | (_, Value::Int(-2)) => Ok(None),
-            (None, _) => Ok(Some(SourceValue::TooLong)),
-            (Some(Value::BulkString(value)), _) if value.len() > VALUE_MAX_BYTES => {
+            (Value::Nil, _) | (_, Value::Int(-2)) => Ok(None),
+            (Value::BulkString(value), _) if value.len() > VALUE_MAX_BYTES => {
                 Ok(Some(SourceValue::TooLong))
             }
-            (Some(Value::BulkString(value)), Value::Int(ms @ -1..)) => {
+            (Value::BulkString(value), Value::Int(ms @ -1..)) => {
                 Ok(Some(SourceValue::Importable {
                     value,
                     ttl_ms: u64::try_from(ms).ok(),
@@ -183,17 +216,44 @@ fn is_wrong_type(reply: &Value) -> bool {
     matches!(reply, Value::ServerError(error) if error.code() == "WRONGTYPE")
 }
 
-/// Encodes an `HGETALL` reply in Curfew's hash format. Any other reply is returned unchanged.
-fn encode_hash(reply: Value) -> Value {
-    let Ok(fields) = BTreeMap::<Vec<u8>, Vec<u8>>::from_redis_value_ref(&reply) else {
-        return reply;
-    };
-    if fields.is_empty() {
-        return Value::Nil;
+/// Interprets an `HPTTL` reply. A server without that command has no expiring fields.
+fn has_expiring_field(endpoint: &Endpoint, lifetimes: &Value) -> Result<bool, CliError> {
+    match lifetimes {
+        Value::Array(ttls) => Ok(ttls.iter().any(|ttl| matches!(ttl, Value::Int(0..)))),
+        Value::ServerError(error)
+            if error
+                .details()
+                .is_some_and(|text| text.starts_with("unknown command")) =>
+        {
+            Ok(false)
+        }
+        Value::ServerError(error) => Err(command_error(endpoint, "HPTTL", error)),
+        _ => Err(unexpected_reply(endpoint, "HPTTL")),
     }
-    let mut hash = StoredHash::default();
-    for (name, content) in &fields {
-        hash.0.insert(name, content);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hash_is_imported_only_if_no_field_can_expire() {
+        let endpoint = Endpoint {
+            host: "redis".to_owned(),
+            port: 6379,
+        };
+        for (reply, expected) in [
+            ("*2\r\n:-1\r\n:-2\r\n", Some(false)),
+            ("*2\r\n:-1\r\n:5000\r\n", Some(true)),
+            ("-ERR unknown command 'HPTTL'\r\n", Some(false)),
+            ("-NOPERM this user can't run the 'hpttl' command\r\n", None),
+        ] {
+            let value = redis::parse_redis_value(reply.as_bytes()).expect("a valid reply");
+            assert_eq!(
+                has_expiring_field(&endpoint, &value).ok(),
+                expected,
+                "{reply}"
+            );
+        }
     }
-    Value::BulkString(hash.encode())
 }

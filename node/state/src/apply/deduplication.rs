@@ -338,7 +338,7 @@ fn to_stored_outcome(outcome: &Outcome) -> Option<StoredOutcome> {
         Outcome::Done => Some(StoredOutcome::Done),
         Outcome::Session(session) => Some(StoredOutcome::Session(session.rev)),
         Outcome::Count(count) => Some(StoredOutcome::Count(*count)),
-        Outcome::Rejected(_) | Outcome::Replayed(_) => None,
+        Outcome::Rejected(_) | Outcome::Replayed(_) | Outcome::Rebased(_) => None,
     }
 }
 

@@ -3,7 +3,7 @@
 use super::late_saves::key_record;
 use crate::rows::SessionData;
 use crate::{Resource, State};
-use curfew_model::command::StoredVersion;
+use curfew_model::command::{ChangedValue, StoredVersion};
 use curfew_model::domain::{
     LogIndex, Session, SessionStatus, StoredLifetime, Timestamp, TokenHash, ValueClass,
 };
@@ -13,6 +13,8 @@ use std::sync::Arc;
 const SCAN_MAX: usize = 2_000;
 /// Soft limit on the total size of the values in a page.
 const PAGE_MAX_BYTES: usize = 4 << 20;
+/// The most data that a transaction's outcome carries back to its proposer.
+const CHANGED_VALUES_MAX_BYTES: usize = 2 << 20;
 
 impl State {
     pub fn session_data(&self, rev: LogIndex) -> Option<SessionData> {
@@ -50,6 +52,51 @@ impl State {
         expected
             .iter()
             .all(|(token, version)| self.stored_version(token, now) == *version)
+    }
+
+    /// Returns the keys that have changed since they were read, or `None` if that is a conflict. A
+    /// `rebasable` key conflicts only if it was created or replaced, or has gained or lost its
+    /// expiration time.
+    pub fn changed_values(
+        &self,
+        read_set: &[(TokenHash, Option<StoredVersion>)],
+        rebasable: &[TokenHash],
+        now: Timestamp,
+    ) -> Option<Vec<ChangedValue>> {
+        let identity = |version: StoredVersion| (version.rev, version.expires_at == Timestamp(0));
+        let mut changed = Vec::new();
+        let mut bytes = 0;
+        for &(token, expected) in read_set {
+            let current = self.stored_version(&token, now);
+            if current == expected {
+                continue;
+            }
+            if identity(current?) != identity(expected?) || !rebasable.contains(&token) {
+                return None;
+            }
+            let (value, expires_at, ttl_ms) = match self.non_session_value(&token, now) {
+                Some(record) => (
+                    record.content.value.clone(),
+                    record.content.expires_at,
+                    None,
+                ),
+                None => {
+                    let data = self.session_data(current?.rev)?;
+                    (data.data, Some(current?.expires_at), data.ttl_ms)
+                }
+            };
+            bytes += value.0.len();
+            if bytes > CHANGED_VALUES_MAX_BYTES {
+                return None;
+            }
+            changed.push(ChangedValue {
+                token,
+                value,
+                expires_at,
+                ttl_ms,
+            });
+        }
+        Some(changed)
     }
 
     /// Returns a key's sessions, newest first. Only applications that share users with `client_id`

@@ -143,6 +143,7 @@ fn logouts(env: &TestEnv) -> Vec<(&'static str, Command)> {
                 StoredWrite::Store(env.save_of_size(2, "bob", 20_000)),
                 logout,
             ],
+            rebasable: None,
         })
     };
     vec![

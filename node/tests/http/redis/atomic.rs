@@ -1,9 +1,11 @@
 //! Commands that both read and write a key are atomic, even when clients compete.
 
 use crate::node::ROOT_KEY;
+use crate::redis::stored_sessions::{self, TestApp};
 use crate::redis::{new_key, node};
 use std::collections::BTreeSet;
-use test_support::redis::{RedisClient, bulk, encode};
+use std::thread;
+use test_support::redis::{RedisClient, RedisReply, bulk, encode};
 
 const ROUNDS: usize = 30;
 
@@ -29,6 +31,109 @@ fn concurrent_getdel_returns_the_value_once() {
         replies.sort();
         assert_eq!(replies, ["$-1\r\n", "$-1\r\n", &bulk("token")]);
     }
+}
+
+/// Sends a transaction without waiting for any reply.
+fn send_transaction(client: &mut RedisClient, commands: &[String]) {
+    let commands = commands
+        .iter()
+        .map(|command| encode(&command.split(' ').collect::<Vec<_>>()));
+    let packet = [encode(&["MULTI"])]
+        .into_iter()
+        .chain(commands)
+        .chain([encode(&["EXEC"])]);
+    client.send_raw(&packet.flatten().collect::<Vec<_>>());
+}
+
+/// Returns the reply to `EXEC`.
+fn receive_transaction(client: &mut RedisClient) -> RedisReply {
+    loop {
+        match client.receive().expect("a reply") {
+            RedisReply::Simple(_) => {}
+            reply => return reply,
+        }
+    }
+}
+
+pub(crate) fn transact(client: &mut RedisClient, commands: &[String]) -> String {
+    send_transaction(client, commands);
+    receive_transaction(client).text()
+}
+
+#[test]
+fn transaction_of_any_size_consumes_a_token_once() {
+    let mut clients = clients::<3>();
+    // Two new sessions don't fit in one log entry, and neither do 600 keys.
+    for (sessions, missing_keys) in [(0, 0), (2, 0), (0, 600)] {
+        for _ in 0..ROUNDS / 10 {
+            let token = new_key();
+            clients[0].call(&["SET", &token, "secret", "EX", "600"]);
+            for client in &mut clients {
+                let mut commands = vec![format!("GET {token}")];
+                commands.extend((0..sessions).map(|_| format!("SET {} v EX 600", new_key())));
+                let keys: Vec<_> = (0..missing_keys).map(|_| new_key() + " ").collect();
+                commands.push(format!("DEL {}{token}", keys.concat()));
+                send_transaction(client, &commands);
+            }
+            let mut replies = clients
+                .each_mut()
+                .map(|client| receive_transaction(client).text());
+            replies.sort();
+            let saves = " OK".repeat(sessions);
+            let lost = format!("{saves} 0");
+            assert_eq!(replies, [lost.clone(), lost, format!("secret{saves} 1")]);
+        }
+    }
+}
+
+#[test]
+fn transactions_on_a_busy_counter_get_distinct_replies() {
+    let app = TestApp::with_non_session_keys("busy-counter", &["n"]);
+    let mut clients = [(); 8].map(|()| stored_sessions::node().redis_as(&app.key));
+    let commands = ["SET n 0 NX", "INCR n", "EXPIRE n 600 NX", "GET n"].map(str::to_owned);
+    transact(&mut clients[0], &commands);
+    let mut replies = BTreeSet::new();
+    for _ in 0..ROUNDS {
+        for client in &mut clients {
+            send_transaction(client, &commands);
+        }
+        replies.extend(
+            clients
+                .each_mut()
+                .map(|client| receive_transaction(client).text()),
+        );
+    }
+    let expected = (2..8 * ROUNDS + 2).map(|count| format!(" {count} 0 {count}"));
+    assert_eq!(replies, expected.collect());
+}
+
+#[test]
+fn mget_never_sees_half_of_a_transaction() {
+    let [mut writer, mut reader] = clients();
+    let keys = [(); 20].map(|()| new_key());
+    for key in &keys {
+        writer.call(&["SET", key, "start", "EX", "600"]);
+    }
+    let mut mget = vec!["MGET"];
+    mget.extend(keys.iter().map(String::as_str));
+    thread::scope(|scope| {
+        let writes = scope.spawn(|| {
+            for round in 0..ROUNDS {
+                let commands = keys
+                    .each_ref()
+                    .map(|key| format!("SET {key} {round} EX 600"));
+                transact(&mut writer, &commands);
+            }
+        });
+        while !writes.is_finished() {
+            let reply = reader.request_with_retry(&mget).text();
+            assert_eq!(
+                reply.split(' ').collect::<BTreeSet<_>>().len(),
+                1,
+                "{reply}"
+            );
+        }
+    });
 }
 
 #[test]

@@ -160,3 +160,51 @@ fn cache_entries_can_be_deleted_and_refilled() {
         app.assert_replies(&[(&save, OK), (&delete, ":1"), (&save, OK), (&delete, ":1")]);
     }
 }
+
+#[test]
+fn scan_returns_keys_that_gain_or_lose_their_ttl() {
+    let mut app = TestApp::new("scanned");
+    let keys: Vec<_> = (0..12).map(|number| format!("scanned:{number}")).collect();
+    for key in &keys {
+        app.redis.call(&["SET", key, "v"]);
+    }
+    // Each page is followed by a conversion of every key that the scan hasn't returned yet.
+    let (mut cursor, mut missing) = ("0".to_owned(), keys);
+    for page in 0.. {
+        let reply = app
+            .redis
+            .request_with_retry(&["SCAN", &cursor, "COUNT", "2"])
+            .text();
+        let words: Vec<_> = reply.split(' ').collect();
+        missing.retain(|key| !words.contains(&key.as_str()));
+        words[0].clone_into(&mut cursor);
+        if cursor == "0" {
+            break;
+        }
+        for key in &missing {
+            let change: &[&str] = if page % 2 == 0 {
+                &["EXPIRE", key, "600"]
+            } else {
+                &["PERSIST", key]
+            };
+            assert_eq!(app.call_integer(change), 1);
+        }
+    }
+    assert!(missing.is_empty(), "{missing:?}");
+}
+
+#[test]
+fn expire_conditions_see_the_lifetime_that_ttl_reports() {
+    let mut app = TestApp::new("policy-ttl");
+    let key = new_key();
+    let login = r#"{"cookie":{},"passport":{"user":"ada"}}"#;
+    for (condition, expected) in [("XX", 1), ("LT", 1), ("GT", 0), ("NX", 1)] {
+        assert_eq!(app.redis.call(&["SET", &key, login]), OK);
+        assert!(app.call_integer(&["TTL", &key]) > 600);
+        assert_eq!(
+            app.call_integer(&["EXPIRE", &key, "600", condition]),
+            expected,
+            "{condition}"
+        );
+    }
+}

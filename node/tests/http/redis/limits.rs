@@ -1,6 +1,7 @@
 //! Stored sessions at the capacity limits and under a maximum age.
 
 use crate::node::{HttpNode, ROOT_KEY, start_node_with};
+use crate::redis::atomic::transact;
 use crate::redis::{new_key, with_redis};
 use serde_json::{Value, json};
 use test_support::redis::bulk;
@@ -184,6 +185,35 @@ fn rejected_key_does_not_block_a_logout_in_the_same_transaction() {
             assert_eq!(redis.call(&["GET", key]), NIL, "case {position}");
         }
     }
+}
+
+#[test]
+fn transaction_without_watch_fails_only_the_commands_that_exceed_a_limit() {
+    let (node, _stopper) = start_node_with("redis-full-pipeline", with_redis);
+    let mut redis = node.redis_as(ROOT_KEY);
+    let logins = [(); 4].map(|()| new_key());
+    let (ada, bob) = (passport(Some("ada"), 1), passport(Some("bob"), 1));
+    for key in &logins {
+        assert_eq!(redis.call(&["SET", key, &ada]), OK);
+    }
+    assert_eq!(redis.run("SET record kept"), OK);
+    set_policy(&node, &json!({"sessions_max": 1}));
+    for (login, created) in logins.iter().zip([
+        vec![new_key()],
+        vec![new_key(), new_key()],
+        vec!["record".to_owned()],
+    ]) {
+        let mut commands: Vec<_> = created
+            .iter()
+            .map(|key| format!("SET {key} {bob} EX 600"))
+            .collect();
+        commands.extend([format!("DEL {login}"), "GET record".to_owned()]);
+        let replies = transact(&mut redis, &commands);
+        assert_eq!(replies.matches("OOM").count(), created.len(), "{replies}");
+        assert!(replies.ends_with(" 1 kept"), "{replies}");
+        assert_eq!(redis.call(&["GET", login]), NIL);
+    }
+    assert_eq!(redis.run("DBSIZE"), ":2\r\n");
 }
 
 #[test]

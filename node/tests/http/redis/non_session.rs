@@ -39,7 +39,6 @@ fn revocation_does_not_affect_non_session_keys() {
     assert_eq!(app.revoke("u1")["revoked"], 2);
     app.assert_replies(&[
         ("EXISTS acc:session:1 other:acc:1", ":0"),
-        ("FLUSHALL", OK),
         (&format!("TTL {account}"), ":-1"),
         (&format!("GET {account}"), &bulk(value)),
         ("SET other:acc:2 x", OK),
@@ -61,19 +60,10 @@ fn revocation_does_not_affect_non_session_keys() {
 }
 
 #[test]
-fn flush_with_admin_scope_deletes_non_session_keys() {
-    let body = json!({"name": "flushed", "all_applications": true, "scopes": ["sessions:read", "sessions:write", "sessions:revoke", "admin:write"]});
-    let key = node()
-        .post("/admin/v1/api-keys", &body)
-        .expect(201, "")
-        .json_string("/key");
-    node()
-        .post(
-            "/admin/v1/applications/flushed/fields",
-            &patterns_request(&["p:*"]),
-        )
-        .expect(200, "");
-    let mut redis = node().redis_as(&key);
+fn flushdb_deletes_logins_and_non_session_keys() {
+    let mut app = TestApp::with_non_session_keys("flushed", &["p:*"]);
+    let mut redis = node().redis_as(&app.key);
+    let login = app.store(&json!({"passport": {"user": "ada"}}));
     let commands = ["SET p:0 x", "SELECT 1", "SET p:1 x", "FLUSHDB"];
     assert_eq!(commands.map(|command| redis.run(command)), [OK; 4]);
     assert_eq!(redis.run("GET p:1"), NIL);
@@ -83,6 +73,8 @@ fn flush_with_admin_scope_deletes_non_session_keys() {
         format!("*2\r\n{}{NIL}", bulk("x"))
     );
     assert_eq!(node().redis_as(ROOT_KEY).run("GET p:0"), NIL);
+    let exists = format!("EXISTS {login} p:0");
+    app.assert_replies(&[(&exists, ":2"), ("FLUSHDB", OK), (&exists, ":0")]);
 }
 
 #[test]

@@ -573,9 +573,11 @@ impl Generator<'_> {
             };
             write.unwrap_or_else(|| StoredWrite::Store(self.store_session()))
         });
+        let may_rebase = self.state.rebases_transactions() && self.one_in(2);
         Transaction {
             read_set: read.into_iter().collect(),
             writes,
+            rebasable: may_rebase.then(|| read.iter().map(|(token, _)| *token).collect()),
         }
     }
 

@@ -159,12 +159,11 @@ fn restore_preserves_shortened_ttls_and_flushes() {
     for key in [&expired, &shortened, &unchanged] {
         assert_eq!(redis(&format!("SET {key} {login} EX 9999")), "+OK");
     }
-    assert_eq!(redis("SET flushed encrypted EX 9999"), "+OK");
+    assert_eq!(redis("SELECT 1; SET flushed encrypted EX 9999"), "+OK");
     let backup = destination.back_up(&old);
     assert_eq!(redis(&format!("EXPIRE {shortened} 3000")), ":1");
     assert_eq!(redis(&format!("PEXPIRE {expired} 1")), ":1");
-    // With this API key, `FLUSHDB` removes only anonymous sessions.
-    assert_eq!(redis("FLUSHDB"), "+OK");
+    assert_eq!(redis("SELECT 1; FLUSHDB"), "+OK");
     destination.wait_until_archived(&old, 2);
     drop(old);
 
@@ -178,7 +177,8 @@ fn restore_preserves_shortened_ttls_and_flushes() {
     };
     for name in ["latest", "older"] {
         let _node = destination.start_node(name, "7");
-        assert_eq!([ttl(&expired), ttl("flushed")], [-2, -2]);
+        assert_eq!(ttl(&expired), -2);
+        assert_eq!(redis("SELECT 1; TTL flushed"), ":-2");
         assert!((2800..=3000).contains(&ttl(&shortened)) && ttl(&unchanged) > 9000);
     }
 }

@@ -144,12 +144,14 @@ impl Destination {
         output
     }
 
-    /// Runs a Redis command and returns the trimmed reply.
-    pub(super) fn call_redis(&self, key: &str, command: &str) -> String {
-        RedisClient::log_in(self.redis, key)
-            .run(command)
-            .trim_end()
-            .to_owned()
+    /// Runs Redis commands, which are separated by `; `, and returns the last reply, trimmed.
+    pub(super) fn call_redis(&self, key: &str, commands: &str) -> String {
+        let mut client = RedisClient::log_in(self.redis, key);
+        let mut reply = String::new();
+        for command in commands.split("; ") {
+            reply = client.run(command);
+        }
+        reply.trim_end().to_owned()
     }
 
     pub(super) fn archive_dir(&self, cluster: &str) -> PathBuf {

@@ -2,4 +2,3 @@
 
 mod openssl;
 mod promtool;
-mod redis_server;

@@ -120,7 +120,11 @@ pub(crate) async fn run_round(
                     metrics::counter!(names::SESSIONS_EXPIRED_TOTAL).increment(expired_count)
                 }
                 Outcome::Rejected(rejection) => return Err(LeaderTaskError::Rejected(rejection)),
-                Outcome::Done | Outcome::Session(_) | Outcome::Count(_) | Outcome::Replayed(_) => {}
+                Outcome::Done
+                | Outcome::Session(_)
+                | Outcome::Count(_)
+                | Outcome::Replayed(_)
+                | Outcome::Rebased(_) => {}
             }
             if command_count == COMMANDS_PER_ROUND_MAX {
                 backlog = backlog.max(task_backlog);
@@ -170,7 +174,9 @@ async fn rotate_signing_key(
         }
         Outcome::Rejected(Rejection::KeyringChanged(_) | Rejection::NextKeyTooYoung(_)) => Ok(()),
         Outcome::Rejected(rejection) => Err(LeaderTaskError::Rejected(rejection)),
-        Outcome::Session(_) | Outcome::Count(_) | Outcome::Replayed(_) => Ok(()),
+        Outcome::Session(_) | Outcome::Count(_) | Outcome::Replayed(_) | Outcome::Rebased(_) => {
+            Ok(())
+        }
     }
 }
 

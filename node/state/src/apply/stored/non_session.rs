@@ -135,6 +135,10 @@ impl State {
         if value.id == 0 {
             let mut floor = self.watermarks();
             floor.last_non_session_id += 1;
+            if self.orders_values_by_entry() {
+                let first_id = NonSessionValue::first_id_at(self.last_applied);
+                floor.last_non_session_id = floor.last_non_session_id.max(first_id);
+            }
             value.id = floor.last_non_session_id;
             self.tables.watermarks.put(floor, &mut self.ledger);
         }

@@ -4,11 +4,13 @@ use crate::State;
 use crate::apply::Entry;
 use crate::apply::deduplication::{CommandMeta, CommandResult};
 use crate::rows::StoredOutcome;
-use curfew_model::command::{Rejection, SaveOutcome, StoredWrite, Transaction};
+use curfew_model::command::{
+    Event, Outcome, Rebased, Rejection, SaveOutcome, StoredWrite, Transaction,
+};
 
 impl State {
     /// Returns the number of writes applied. As in Redis, a failed write does not roll back earlier
-    /// ones. Of the later writes, only logouts are applied.
+    /// ones. Of the later writes, only logouts are applied, unless the transaction is rebasable.
     pub(crate) fn apply_transaction(
         &mut self,
         entry: Entry,
@@ -16,9 +18,12 @@ impl State {
         transaction: Transaction,
     ) -> Result<CommandResult, Rejection> {
         self.check_write_age(entry, meta)?;
-        if !self.versions_match(&transaction.read_set, entry.at) {
+        let rebasable = transaction.rebasable.as_deref().unwrap_or_default();
+        let Some(values) = self.changed_values(&transaction.read_set, rebasable, entry.at) else {
+            let keys = transaction.read_set.iter().map(|(token, _)| *token);
+            self.ledger.emit(Event::Conflict(keys.collect()));
             return Err(Rejection::VersionConflict(0));
-        }
+        };
         for write in &transaction.writes {
             match write {
                 StoredWrite::Store(put) => {
@@ -30,20 +35,43 @@ impl State {
                 StoredWrite::End(_) | StoredWrite::Renew(_) => {}
             }
         }
-        self.batch_revocations(entry, |state| state.apply_writes(entry, transaction.writes))
+        let total = transaction.writes.len();
+        let mut failures = Vec::new();
+        let key_failures = transaction.rebasable.is_some().then_some(&mut failures);
+        let handled = self.batch_revocations(entry, |state| {
+            state.apply_writes(entry, transaction.writes, key_failures)
+        })?;
+        if handled < total as u64 || values.is_empty() && failures.is_empty() {
+            return Ok(CommandResult::applied(StoredOutcome::Count(handled)));
+        }
+        if meta.should_store_outcome {
+            // The values aren't stored, so a retry looks like a partial write, whose result is unknown.
+            self.store_outcome(entry, meta, StoredOutcome::Count(0));
+        }
+        let rebased = Box::new(Rebased { values, failures });
+        Ok(CommandResult::Unrecorded(Outcome::Rebased(rebased)))
     }
 
+    /// With `key_failures`, a failed save stops only the writes to its own key, which count as
+    /// applied.
     fn apply_writes(
         &mut self,
         entry: Entry,
         writes: Vec<StoredWrite>,
-    ) -> Result<CommandResult, Rejection> {
+        mut key_failures: Option<&mut Vec<(usize, Rejection)>>,
+    ) -> Result<u64, Rejection> {
         let total = writes.len();
         let mut applied = 0;
         let mut failure = None;
+        let mut failed_keys = Vec::new();
         for (position, write) in writes.into_iter().enumerate() {
             if failure.is_some() && !(self.reserves_capacity() && self.is_logout(&write, entry.at))
             {
+                continue;
+            }
+            let saved_key = write.saved_key();
+            if saved_key.is_some_and(|key| failed_keys.contains(&key)) {
+                applied += 1;
                 continue;
             }
             let result = match write {
@@ -52,7 +80,7 @@ impl State {
                     // An entry's index can identify just one new session. Only the last write gets it.
                     let result = self.save_session(entry, put, position + 1 == total);
                     if is_login && result == Ok(SaveOutcome::EndedWithoutSaving) {
-                        return Ok(CommandResult::applied(StoredOutcome::Count(applied)));
+                        return Ok(applied);
                     }
                     result.map(drop)
                 }
@@ -65,14 +93,21 @@ impl State {
                     Ok(())
                 }
             };
-            match result {
-                Ok(()) => applied += 1,
-                Err(rejection) => failure = failure.or(Some(rejection)),
+            match (result, key_failures.as_mut().zip(saved_key)) {
+                (Ok(()), _) => applied += 1,
+                (Err(rejection), Some((failures, key)))
+                    if applied > 0 || !matches!(rejection, Rejection::VersionConflict(_)) =>
+                {
+                    failures.push((position, rejection));
+                    failed_keys.push(key);
+                    applied += 1;
+                }
+                (Err(rejection), _) => failure = failure.or(Some(rejection)),
             }
         }
         match failure {
             Some(rejection) if applied == 0 => Err(rejection),
-            _ => Ok(CommandResult::applied(StoredOutcome::Count(applied))),
+            _ => Ok(applied),
         }
     }
 }

@@ -65,7 +65,11 @@ fn describes_deletions_and_logouts_in_transaction() {
     let save = env.build_write(3, "user-3");
     let read_set = Vec::new();
     let writes = vec![end_session(1), logout, save, end_session(4), end_session(5)];
-    let transaction = Command::Transaction(Transaction { read_set, writes });
+    let transaction = Command::Transaction(Transaction {
+        read_set,
+        writes,
+        rebasable: None,
+    });
     let expected = [1, 2].map(|key| {
         let id = env.state.session_by_token(&token(key)).unwrap().id;
         format!("revocation of the stored session {id} of user user-{key}")

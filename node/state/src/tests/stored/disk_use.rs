@@ -85,6 +85,7 @@ fn writes_are_classified_by_disk_use() {
             disk_use(&Command::Transaction(Transaction {
                 read_set: Vec::new(),
                 writes: vec![first, write.clone()],
+                rebasable: None,
             }))
         };
         let deletion = non_session(3, NonSessionChange::Delete);

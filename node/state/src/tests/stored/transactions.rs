@@ -33,7 +33,11 @@ impl TestEnv {
         writes: Vec<StoredWrite>,
     ) -> Outcome {
         let read_set = read_set.to_vec();
-        self.run(Command::Transaction(Transaction { read_set, writes }))
+        self.run(Command::Transaction(Transaction {
+            read_set,
+            writes,
+            rebasable: None,
+        }))
     }
 }
 
@@ -161,7 +165,11 @@ fn deleting_many_logins_avoids_write_amplification() {
     }
     let read_set = Vec::new();
     let writes = (0..LOGINS).map(end_session).collect();
-    let result = env.apply(Command::Transaction(Transaction { read_set, writes }));
+    let result = env.apply(Command::Transaction(Transaction {
+        read_set,
+        writes,
+        rebasable: None,
+    }));
 
     let revocations = published_revocations(&result);
     let webhook = env.state.webhook("crm").expect("webhook should exist");
@@ -175,4 +183,36 @@ fn deleting_many_logins_avoids_write_amplification() {
     let values = result.rows.iter().filter_map(|row| row.value.as_ref());
     let bytes: usize = values.map(|value| value.len()).sum();
     assert!(bytes < 1_000 * usize::from(LOGINS), "{bytes} bytes");
+}
+
+#[test]
+fn rebasable_key_may_change_but_not_be_replaced() {
+    let mut env = TestEnv::at_newest_level();
+    env.run(env.build_write(1, "").into());
+    let read = env.key_version(1);
+    let transaction = |env: &TestEnv, rebasable| {
+        let (read_set, writes) = (vec![read], vec![env.build_write(1, "")]);
+        Command::Transaction(Transaction {
+            read_set,
+            writes,
+            rebasable: Some(rebasable),
+        })
+    };
+    assert_eq!(
+        env.run(transaction(&env, vec![token(1)])),
+        Outcome::Count(1)
+    );
+    assert_eq!(env.run(transaction(&env, Vec::new())), CONFLICT);
+    let Outcome::Rebased(rebased) = env.run(transaction(&env, vec![token(1)])) else {
+        panic!("the transaction should be rebased");
+    };
+    assert!(
+        rebased
+            .values
+            .iter()
+            .map(|value| value.token)
+            .eq([token(1)])
+    );
+    env.run(env.build_write(1, "ada").into());
+    assert_eq!(env.run(transaction(&env, vec![token(1)])), CONFLICT);
 }
