@@ -78,7 +78,8 @@ impl<'a> StoredSessions<'a> {
         })
     }
 
-    /// Runs `operation` again if this node's state was outdated about where its key is stored.
+    /// Runs `operation` again if this node's state was outdated about where its key is stored. A
+    /// transaction starts over instead.
     pub(crate) async fn retry_if_moved<T>(
         self,
         operation: impl AsyncFn() -> Result<T, Problem>,
@@ -89,6 +90,11 @@ impl<'a> StoredSessions<'a> {
                 Err(problem) if may_retry && problem.has_cause(&RejectionCause::KeyMoved) => {
                     may_retry = false;
                     self.catch_up().await?;
+                }
+                Err(problem) if let Some(draft) = self.draft => {
+                    draft.borrow_mut().has_moved_key |=
+                        problem.has_cause(&RejectionCause::KeyMoved);
+                    return Err(problem);
                 }
                 result => return result,
             }

@@ -47,7 +47,7 @@ impl StoredSessions<'_> {
         let read = tokens.first().and_then(|token| self.last_read(token));
         let mut removed = self.remove_sessions(&session_keys, &tokens).await?;
         self.record_close(read);
-        if let ([token], None) = (tokens.as_slice(), self.draft)
+        if let [token] = tokens.as_slice()
             && non_session_keys.is_empty()
         {
             let now = self.call.now();

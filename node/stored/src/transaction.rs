@@ -176,6 +176,9 @@ impl StoredSessions<'_> {
             .await
             {
                 Err(_) if !is_current => continue,
+                _ if draft.borrow().has_moved_key && !self.call.arrival.is_late(clock.boot()) => {
+                    continue;
+                }
                 result => result?,
             };
             let mut draft = draft.into_inner();

@@ -68,6 +68,8 @@ impl ActiveSession {
 /// A transaction's keys, in order of first use, and its pending writes.
 #[derive(Default)]
 pub(crate) struct TransactionDraft {
+    /// Whether a key became a different kind of key while the commands ran.
+    pub(crate) has_moved_key: bool,
     pub(crate) keys: Vec<SessionDraft>,
     pub(crate) non_session_keys: Vec<NonSessionDraft>,
     /// The first database in which the transaction used each key.

@@ -53,7 +53,8 @@ pub(crate) async fn length(call: CommandCall<'_>) -> CommandReply {
 pub(crate) async fn get_and_delete(call: CommandCall<'_>) -> CommandReply {
     let transaction = call.store.atomically(async |store| {
         let stored = get_string(store, call.key()).await?;
-        store.remove(&[call.key()]).await?;
+        let found = stored.as_ref().map(|_| call.key());
+        store.remove(found.as_slice()).await?;
         Ok(Reply::bytes_or_nil(stored.map(|stored| stored.value)))
     });
     transaction.await

@@ -158,7 +158,7 @@ fn revocation_does_what_it_can_and_fails_until_a_user_is_found() {
     let token = (node().request_as(&app.key, "POST", "/v1/sessions", Some(&login)))
         .expect(201, "")
         .json_string("/session_token");
-    app.store(&json!({"who": "ada"}));
+    app.store(&json!({"who": "bob"}));
     let reason = app.fail_to_revoke(&json!({"user_id": "ada", "confirm": "everywhere"}));
     assert!(
         reason.contains("`curfew applications fields hidden-users --user FIELD`"),
@@ -167,9 +167,9 @@ fn revocation_does_what_it_can_and_fails_until_a_user_is_found() {
     assert_eq!(app.explain(&token)["status"], "revoked");
 
     app.set_fields(&json!({"user": ["who"]}));
-    assert_eq!(app.revoke("ada")["revoked"], 1);
+    assert_eq!(app.revoke("bob")["revoked"], 1);
     app.store(&json!({}));
-    assert_eq!(app.revoke("ada")["revoked"], 0);
+    assert_eq!(app.revoke("bob")["revoked"], 0);
 }
 
 #[test]

@@ -347,6 +347,16 @@ fn revoked_login_cannot_change_its_key_outside_of_php() {
         (&format!("GET {old}"), NIL),
         (&format!("DEL {old}"), REFUSED),
     ]);
+    let steps = [
+        "MULTI".to_owned(),
+        format!("DEL {old}"),
+        format!("EXISTS {new}"),
+    ];
+    for step in steps {
+        app.redis.run(&step);
+    }
+    assert!(app.redis.run("EXEC").contains(REFUSED));
+    app.assert_replies(&[(&format!("GETDEL {old}"), NIL)]);
     // A clean-up of several keys isn't a change of keys.
     app.assert_replies(&[(&format!("DEL {old} {new}"), ":0")]);
 
