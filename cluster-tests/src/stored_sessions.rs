@@ -41,7 +41,6 @@ pub struct StoredSessionClient<'a> {
     cluster: &'a TestCluster,
     http: RecordingClient,
     connections: BTreeMap<u64, RedisClient>,
-    has_deleted: bool,
 }
 
 impl<'a> StoredSessionClient<'a> {
@@ -51,7 +50,6 @@ impl<'a> StoredSessionClient<'a> {
             cluster,
             http: cluster.client(name).without_retries(),
             connections: BTreeMap::new(),
-            has_deleted: false,
         }
     }
 
@@ -169,7 +167,6 @@ impl<'a> StoredSessionClient<'a> {
     /// Revokes the session with `DEL`.
     pub fn del(&mut self, node: u64, session: &StartedSession) {
         let t0 = now_us();
-        self.has_deleted = true;
         let outcome = write_outcome(self.send_command(node, &["DEL", &session.token]));
         let session = session.id.clone();
         self.http
@@ -191,9 +188,8 @@ impl<'a> StoredSessionClient<'a> {
             }
         };
         match connection.request(args) {
-            // Reading a login, deleting it after its revocation, and saving its user under a new key
-            // is what a request does when it regenerates its ID.
-            Ok(RedisReply::Error(error)) if error.starts_with("LATESAVE") && self.has_deleted => {
+            // Deleting a revoked login is what a request does when it changes its ID.
+            Ok(RedisReply::Error(error)) if error.starts_with("LATESAVE") && args[0] == "DEL" => {
                 Err(rejection("LATESAVE"))
             }
             Ok(RedisReply::Error(error)) => {

@@ -62,11 +62,14 @@ fn run_client(cluster: &TestCluster, id: u64, mut rng: Rng, nodes: &[u64], stop:
     let client = cluster.client(&user).without_retries();
     let mut redis = StoredSessionClient::new(cluster, &user);
     let mut sessions: Vec<StartedSession> = Vec::new();
+    let mut stored_logins = 0_u64;
     while !stop.load(Ordering::SeqCst) {
         let node = *rng.pick(nodes);
         if sessions.is_empty() || rng.percent(20) {
             sessions.extend(if cluster.has_redis() && rng.percent(60) {
-                redis.start(node, &user)
+                // A newer login of the same user would let a late save undo a logout.
+                stored_logins += 1;
+                redis.start(node, &format!("{user}-{stored_logins}"))
             } else {
                 client.start(node, &user).ok()
             });

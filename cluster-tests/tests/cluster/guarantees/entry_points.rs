@@ -255,6 +255,8 @@ impl<'a> SessionClient<'a> {
         let try_start = || self.try_start_with(user, id_token.as_deref());
         let token = wait_until("a start", || match try_start() {
             (Outcome::Accepted, token) => Ok(token),
+            // A revocation that closely follows a logout delays the next login.
+            (Outcome::Rejected(reason), _) if reason.contains("LATESAVE") => Err(reason),
             (Outcome::Rejected(reason), _) => {
                 panic!("{:?} rejected the login: {reason}", self.entry_point)
             }
