@@ -35,6 +35,7 @@ mod timeline;
 mod tests;
 
 pub use activity::{ACTIVITY_INTERVAL_MS, ACTIVITY_INTERVALS, ActivityPoint, Logout, LogoutScope};
+pub use apply::stored::transaction::is_unsuitable_value;
 pub use apply::{INDEX_GAP, IdempotencyMatch, NewCluster, SessionRestoreMode};
 pub use capacity::Resource;
 pub use capacity::memory::{SESSION_MIN_BYTES, required_node_memory, state_memory_max};

@@ -20,6 +20,7 @@ use curfew_model::domain::{ProviderLink, TokenHash, non_session_slot};
 use curfew_service::error::{Kind, Problem, problems};
 use curfew_service::scope::ApiScope;
 use curfew_service::write::partial_write_error;
+use curfew_state::is_unsuitable_value;
 use curfew_telemetry::names;
 use std::cell::RefCell;
 
@@ -351,7 +352,7 @@ impl StoredSessions<'_> {
             && !may_split
             && watched.is_empty()
             && writes.iter().all(|write| self.can_skip(write));
-        let saved_keys: Vec<_> = (writes.iter())
+        let mut saved_keys: Vec<_> = (writes.iter())
             .map(|write| {
                 (
                     write.saved_key(),
@@ -413,6 +414,10 @@ impl StoredSessions<'_> {
             return Ok(Attempt::Committed);
         };
         let failures = failures.into_iter().filter_map(|(position, rejection)| {
+            if is_unsuitable_value(&rejection) {
+                // The replay won't queue this write.
+                saved_keys.get_mut(position)?.0 = None;
+            }
             let key @ (token, is_non_session) = *saved_keys.get(position)?;
             let earlier = saved_keys[..position].iter().filter(|other| **other == key);
             Some(FailedWrite {

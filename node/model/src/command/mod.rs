@@ -737,7 +737,7 @@ impl From<SaveOutcome> for Outcome {
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct Rebased {
     pub values: Vec<ChangedValue>,
-    /// The position of each key's first failed write. The key's later writes were skipped.
+    /// The position of each failed write. If it hit a limit, its key's later writes were skipped.
     pub failures: Vec<(usize, Rejection)>,
 }
 

@@ -17,7 +17,7 @@ mod reseal;
 mod restore;
 pub(crate) mod sessions;
 mod signing_keys;
-mod stored;
+pub(crate) mod stored;
 mod webhook;
 
 pub use deduplication::IdempotencyMatch;

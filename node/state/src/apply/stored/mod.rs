@@ -9,4 +9,4 @@ mod moves;
 mod non_session;
 mod relogin;
 mod session;
-mod transaction;
+pub(crate) mod transaction;

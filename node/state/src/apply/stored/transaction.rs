@@ -5,7 +5,7 @@ use crate::apply::Entry;
 use crate::apply::deduplication::{CommandMeta, CommandResult};
 use crate::rows::StoredOutcome;
 use curfew_model::command::{
-    Event, Outcome, Rebased, Rejection, SaveOutcome, StoredWrite, Transaction,
+    Event, Outcome, Rebased, Rejection, SaveOutcome, StoredWrite, Transaction, ValueError,
 };
 
 impl State {
@@ -52,8 +52,8 @@ impl State {
         Ok(CommandResult::Unrecorded(Outcome::Rebased(rebased)))
     }
 
-    /// With `key_failures`, a failed save stops only the writes to its own key, which count as
-    /// applied.
+    /// With `key_failures`, a save that hits a limit stops only the writes to its own key, which count
+    /// as applied.
     fn apply_writes(
         &mut self,
         entry: Entry,
@@ -98,8 +98,8 @@ impl State {
                 (Err(rejection), Some((failures, key)))
                     if applied > 0 || !matches!(rejection, Rejection::VersionConflict(_)) =>
                 {
+                    failed_keys.extend((!is_unsuitable_value(&rejection)).then_some(key));
                     failures.push((position, rejection));
-                    failed_keys.push(key);
                     applied += 1;
                 }
                 (Err(rejection), _) => failure = failure.or(Some(rejection)),
@@ -110,4 +110,10 @@ impl State {
             _ => Ok(applied),
         }
     }
+}
+
+/// Whether a write failed only because of its key's current value, as `INCR` does on a word. The key's
+/// later writes still apply, and the proposer gets the same error when it replays the commands.
+pub fn is_unsuitable_value(rejection: &Rejection) -> bool {
+    matches!(rejection, Rejection::BadValue(error) if !matches!(error, ValueError::TooLarge(_)))
 }

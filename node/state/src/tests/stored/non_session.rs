@@ -1,7 +1,10 @@
-//! Expiration of non-session keys.
+//! Expiration of non-session keys, and their writes in transactions.
 
 use crate::tests::*;
-use curfew_model::command::{NonSessionChange, NonSessionWrite, RequestedLifetime, SetValue};
+use curfew_model::command::{
+    CounterIncrement, NonSessionChange, NonSessionWrite, RequestedLifetime, SetValue, StoredWrite,
+    Transaction,
+};
 use curfew_model::domain::{Blob, EncryptedKind, SealedSecret, non_session_slot};
 
 impl TestEnv {
@@ -70,4 +73,32 @@ fn bulk_expired_values_stay_expired_after_reload() {
     assert_eq!(encrypted.values.len(), 2);
     assert_eq!([1, 2, 3].map(|key| env.has_value(key)), [false, true, true]);
     env.state.assert_consistent();
+}
+
+#[test]
+fn failed_increment_does_not_stop_the_later_writes_to_its_key() {
+    let mut env = TestEnv::at_newest_level();
+    env.set_value(1, RequestedLifetime::Unspecified);
+    let increment = NonSessionChange::Add(CounterIncrement {
+        amount: 1,
+        initial_ttl_ms: None,
+        reset_if_no_ttl: false,
+    });
+    let writes = [increment, NonSessionChange::Delete].map(|change| {
+        StoredWrite::NonSession(NonSessionWrite {
+            application: "shop".to_owned(),
+            fields_version: env.state.fields_version("shop"),
+            token: token(1),
+            encrypted_key: None,
+            database: 0,
+            change,
+        })
+    });
+    let outcome = env.run(Command::Transaction(Transaction {
+        read_set: Vec::new(),
+        writes: writes.into(),
+        rebasable: Some(Vec::new()),
+    }));
+    assert!(matches!(outcome, Outcome::Rebased(rebased) if rebased.failures.len() == 1));
+    assert!(!env.has_value(1));
 }
