@@ -13,6 +13,7 @@ import time
 from asyncio import StreamReader, StreamWriter
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -310,12 +311,14 @@ async def overload(nodes: list[Node], mib: int, minutes: float, seed: int) -> bo
     tokens = await load.fill(mib, int(minutes * 60 * LOGOUTS_PER_SECOND / 2))
     scenes = asyncio.create_task(load.run_scenes(seed, nodes))
     logouts = []
+    # The flood can delay this event loop until a node closes a new connection as idle, so each logout has its own.
+    threads = ThreadPoolExecutor(len(tokens))
     for token in tokens:
         if scenes.done() or any(node.process.poll() is not None for node in nodes):
             break
         for node in nodes:
             node.sample_memory()
-        logouts.append(asyncio.create_task(load.log_out(token)))
+        logouts.append(asyncio.wrap_future(threads.submit(asyncio.run, load.log_out(token))))
         await asyncio.sleep(1 / LOGOUTS_PER_SECOND)
     scenes.cancel()
     with suppress(asyncio.CancelledError):
