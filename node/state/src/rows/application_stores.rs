@@ -94,7 +94,7 @@ pub struct ObservedBehavior {
     /// When a new key could last have been either a regenerated session ID or a new login.
     #[serde(with = "Since::<26>")]
     pub age_uncertain_at: Option<Timestamp>,
-    /// The log index at which user paths were last replaced or removed.
+    /// The log index at which user paths were last replaced or removed, or the guesses narrowed.
     #[serde(with = "Since::<26>")]
     pub paths_replaced_at: Option<LogIndex>,
 }

@@ -68,19 +68,16 @@ impl State {
         };
         // A migration ends sessions whose keys were reclassified as non-session data. Those may
         // never have been logins, so they say nothing about how the application logs users out.
-        // Neither does a login that only an earlier user path may have identified.
+        // Neither does a login that only an earlier user path or guessing rule may have identified.
+        let is_current_guess = session.is_provisional
+            && self.pending_reindex(session.rev).is_none()
+            && self.classifies_values();
         if self
             .application_store(&session.client_id)
             .is_some_and(|store| {
-                store.is_migrating() || Some(session.rev) < store.behavior.paths_replaced_at
+                store.is_migrating()
+                    || Some(session.rev) < store.behavior.paths_replaced_at && !is_current_guess
             })
-        {
-            return;
-        }
-        // A guess that awaits the reindex may come from an older release's wider rule.
-        if session.is_provisional
-            && self.pending_reindex(session.rev).is_some()
-            && self.classifies_values()
         {
             return;
         }

@@ -155,6 +155,7 @@ impl State {
             {
                 let mut store = ApplicationStore::clone(&store);
                 store.behavior.login_ended_at = None;
+                store.behavior.paths_replaced_at = Some(self.last_applied);
                 self.tables.stores.put(store, &mut self.ledger);
             }
         }

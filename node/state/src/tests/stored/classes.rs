@@ -51,3 +51,15 @@ fn old_guess_is_no_evidence_after_the_upgrade() {
         assert_eq!(env.state.lacks_users("shop"), is_guess);
     }
 }
+
+#[test]
+fn new_guess_is_evidence_during_an_unrelated_reindex() {
+    let mut env = TestEnv::at_newest_level();
+    let mut put = env.build_put(GORILLA, LastRead::default(), 1, "7", "value");
+    put.metadata.is_provisional = true;
+    env.apply_put(put);
+    env.set_key_rules(None, None);
+    assert!(env.state.reindex().is_some());
+    env.revoke_key(1);
+    assert!(!env.state.lacks_users("shop"));
+}
