@@ -12,6 +12,7 @@ use crate::handle::StoredSessions;
 use crate::transaction_draft::{FailedWrite, SessionDraft, TransactionDraft};
 use crate::write::map_key_conflict;
 use curfew_consensus::propose::NotApplied;
+use curfew_crypto::tokens::hash_session_key;
 use curfew_model::command::{
     Command, MovedLogin, NonSessionChange, PutCondition, Rebased, RemoveCondition,
     RequestedLifetime, StoreSession, StoredVersion, StoredWrite, Transaction,
@@ -23,18 +24,23 @@ use curfew_service::write::partial_write_error;
 use curfew_state::is_unsuitable_value;
 use curfew_telemetry::names;
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 
-/// Each key's version at the time of `WATCH`, or `None` if the key did not exist.
+/// The keys as they were at the time of `WATCH`.
 #[derive(Clone, Default)]
-pub struct WatchedKeys(Vec<(TokenHash, Option<StoredVersion>)>);
+pub struct WatchedKeys {
+    versions: Vec<(TokenHash, Option<StoredVersion>)>,
+    /// The hash and database of each missing key. Where it will be stored depends on other databases.
+    missing: BTreeSet<(TokenHash, u16)>,
+}
 
 impl WatchedKeys {
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.versions.len() + self.missing.len()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.len() == 0
     }
 }
 
@@ -89,15 +95,25 @@ impl StoredSessions<'_> {
                         self.find_active(&token)?.map(|active| active.version),
                     )
                 };
-            if watched
-                .0
-                .iter()
-                .all(|(watched_token, _)| *watched_token != token)
-            {
-                watched.0.push((token, version));
+            if version.is_none() {
+                watched
+                    .missing
+                    .insert((hash_session_key(key), self.database));
+            } else if watched.versions.iter().all(|(other, _)| *other != token) {
+                watched.versions.push((token, version));
             }
         }
         Ok(watched)
+    }
+
+    /// Adds the places where the missing keys would be stored now to the versions.
+    fn locate_missing(self, watched: &WatchedKeys) -> WatchedKeys {
+        let mut located = watched.clone();
+        for (hash, database) in std::mem::take(&mut located.missing) {
+            let token = (self.call.state()).token_in_database(hash, self.application(), database);
+            located.versions.push((token, None));
+        }
+        located
     }
 
     /// Runs `operation` atomically, retrying it on conflict.
@@ -163,7 +179,8 @@ impl StoredSessions<'_> {
             if is_current {
                 self.catch_up().await?;
             }
-            if !self.versions_match(&self.with_other_kinds(watched.0.clone())) {
+            let watched = &self.locate_missing(watched);
+            if !self.versions_match(&self.with_other_kinds(watched.versions.clone())) {
                 return Ok(None);
             }
             let draft = RefCell::new(TransactionDraft {
@@ -279,9 +296,12 @@ impl StoredSessions<'_> {
     ) -> Result<Attempt, Problem> {
         // A log entry can start only one session. Put watched keys first, so that a competing
         // transaction sees the conflict.
-        draft
-            .keys
-            .sort_by_key(|key| watched.0.iter().all(|(token, _)| *token != key.token));
+        draft.keys.sort_by_key(|key| {
+            watched
+                .versions
+                .iter()
+                .all(|(token, _)| *token != key.token)
+        });
         let non_session_writes = draft.take_non_session_writes().into_iter();
         let mut writes: Vec<_> = non_session_writes.map(StoredWrite::NonSession).collect();
         let mut starts = Vec::new();
@@ -293,7 +313,7 @@ impl StoredSessions<'_> {
                 draft.exact_keys.insert(key.token);
             }
         }
-        let mut read_set = self.with_other_kinds(watched.0.clone());
+        let mut read_set = self.with_other_kinds(watched.versions.clone());
         read_set.extend(self.with_other_kinds(draft.read_set()));
         let rebasable = draft.rebasable_keys();
         let now = self.call.now();

@@ -227,3 +227,22 @@ fn half_closed_client_receives_its_replies() {
         ["+OK\r\n", &bulk("1")]
     );
 }
+
+#[test]
+fn watch_follows_a_missing_key_that_another_database_also_uses() {
+    let app = super::stored_sessions::TestApp::new("watch-databases");
+    let connect = || super::stored_sessions::node().redis_as(&app.key);
+    let (mut watcher, mut other) = (connect(), connect());
+    watcher.run("SELECT 1");
+    for (key, is_created) in [("first", false), ("second", true)] {
+        watcher.run(&format!("WATCH {key}"));
+        other.run(&format!("SET {key} a"));
+        if is_created {
+            watcher.run(&format!("SET {key} b"));
+            other.run(&format!("DEL {key}"));
+        }
+        watcher.run("MULTI");
+        let expected = if is_created { "*-1\r\n" } else { "*0\r\n" };
+        assert_eq!(watcher.run("EXEC"), expected, "{key}");
+    }
+}
