@@ -111,7 +111,8 @@ impl StoredSessions<'_> {
         let mut located = watched.clone();
         for (hash, database) in std::mem::take(&mut located.missing) {
             let token = (self.call.state()).token_in_database(hash, self.application(), database);
-            located.versions.push((token, None));
+            let slot = non_session_slot(self.application(), &token);
+            located.versions.extend([(token, None), (slot, None)]);
         }
         located
     }
