@@ -58,6 +58,7 @@ impl State {
                     .as_ref()
                     .filter(|end| is_logout(end) && put.user_id.is_some());
                 self.revoked_at(&session, now).is_some()
+                    || was_evicted(&session)
                     || end.is_some_and(|end| !self.has_logged_in_since(put, end, now))
             })
     }
@@ -127,7 +128,7 @@ impl State {
                 stops_request = put.user_id.is_some() && has_stale_read(tombstone, put);
             } else if has_merely_expired(tombstone) {
                 return None;
-            } else if !is_strict {
+            } else if !is_strict && !was_evicted(tombstone) {
                 return Some((
                     self.drop_reason_after_logout(tombstone, current, put, now)?,
                     false,
@@ -404,4 +405,10 @@ pub(crate) fn key_record(session: &Session) -> StoredSessionKey {
         rejected_at: None,
         metadata: KeyMetadata::default(),
     })
+}
+
+/// Whether the session limit ended the session. That closes its key like a revocation, but it doesn't
+/// stop a change of keys, because the new key may have caused it.
+fn was_evicted(session: &Session) -> bool {
+    (session.ended.as_ref()).is_some_and(|end| matches!(end.cause, EndCause::Evicted(_)))
 }
