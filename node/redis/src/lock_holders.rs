@@ -1,5 +1,5 @@
-//! Delays a shutdown until requests have released their session locks. The node can't release a
-//! lock itself, because the request could reconnect and overwrite a later request's changes.
+//! Delays a shutdown until requests have released their session locks. The node can't release the
+//! lock on an active session, because the request could reconnect and overwrite a later request's changes.
 
 use curfew_platform::clock::wait::{self, Deadline};
 use parking_lot::{Mutex, MutexGuard};

@@ -1,6 +1,6 @@
 //! Deletes keys and revokes their stored sessions.
 
-use crate::handle::StoredSessions;
+use crate::handle::{StoredSessions, locked_key};
 use crate::requests::recent_reads::Found;
 use curfew_model::command::{
     Command, EndStoredSession, Exclude, ExclusionTarget, NonSessionChange, RemoveCondition,
@@ -26,8 +26,18 @@ impl StoredSessions<'_> {
             .await
     }
 
-    /// Deletes a lock that still has this value, however long ago the client's last command arrived.
+    /// Deletes the lock on a login that has ended, if the lock still has this value. Any other key
+    /// stays, because its client may hold it on purpose.
     pub async fn release_lock(self, key: &[u8], value: &[u8]) -> Result<bool, Problem> {
+        let Some(Ok(token)) = locked_key(key).map(|locked| self.token(locked)) else {
+            return Ok(false);
+        };
+        let had_login = (self.call.state())
+            .last_login(&token, self.application())
+            .is_some();
+        if !had_login || self.find_active(&token)?.is_some() {
+            return Ok(false);
+        }
         self.with_fresh_deadline(async |store| store.remove_if_equal(key, value).await)
             .await
     }

@@ -393,7 +393,14 @@ fn lock_on_a_revoked_session_is_released_when_its_request_exits() {
             assert_eq!(request.call(&["EXPIRE", &key, "1440"]), ":0\r\n");
         }
         assert!(app.has(&lock));
+        // The same commands on a key that never held a login.
+        let (job, mut worker) = (new_key(), node().redis_as(&app.key));
+        let job_lock = format!("{job}:lock");
+        assert_eq!(worker.call(&["SET", &job_lock, "1", "NX", "EX", "300"]), OK);
+        assert_eq!(worker.call(&["EXPIRE", &job, "1440"]), ":0\r\n");
+        drop(worker);
         drop(request);
         wait_until("the lock is released", || !app.has(&lock));
+        assert!(app.has(&job_lock));
     }
 }
