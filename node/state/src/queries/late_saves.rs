@@ -171,7 +171,10 @@ impl State {
         put: &StoreSession,
     ) -> Option<DropReason> {
         let key = key_record(tombstone);
-        if tombstone.is_provisional && has_merely_expired(tombstone) {
+        if tombstone.is_provisional
+            && has_merely_expired(tombstone)
+            && !self.drops_only_on_evidence()
+        {
             return None;
         }
         let has_read = has_php_read(put);

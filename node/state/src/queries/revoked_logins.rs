@@ -20,9 +20,9 @@ const KEY_CHANGE_MAX_MS: u64 = DEFAULT_QUARANTINE_MS;
 
 impl State {
     /// Returns when the session was revoked or reached its maximum age. A revocation also counts if it
-    /// would have ended the session, had the application not deleted it first.
+    /// would have ended the session, had the session not ended in another way first.
     pub(super) fn revoked_at(&self, session: &Session, now: Timestamp) -> Option<Timestamp> {
-        let deleted_at = match self.session_status(session, now) {
+        let ended_at = match self.session_status(session, now) {
             SessionStatus::Active => LogIndex::MAX,
             SessionStatus::Ended(end) if is_logout(&end) => end.index,
             SessionStatus::Ended(SessionEnd {
@@ -30,12 +30,11 @@ impl State {
                 at,
                 ..
             }) => return Some(at),
-            SessionStatus::Ended(_) => {
-                return session.max_age_at.filter(|_| session.has_reached_max_age());
+            SessionStatus::Ended(_) if session.has_reached_max_age() => return session.max_age_at,
+            SessionStatus::Expired(deadline) if session.max_age_at == Some(deadline.at) => {
+                return session.max_age_at;
             }
-            SessionStatus::Expired(deadline) => {
-                return session.max_age_at.filter(|at| *at == deadline.at);
-            }
+            SessionStatus::Ended(_) | SessionStatus::Expired(_) => session.rev,
         };
         session.user_id.as_ref()?;
         (self.revocations_of(
@@ -43,7 +42,7 @@ impl State {
             session.rev.max(session.changed_at) + 1,
         ))
         .filter(|record| record.selection.except_session_id != Some(session.id))
-        .filter(|record| record.finished.is_none_or(|(index, _)| index >= deleted_at))
+        .filter(|record| record.finished.is_none_or(|(index, _)| index >= ended_at))
         .map(|record| record.at)
         .max()
     }

@@ -404,3 +404,26 @@ fn lock_on_a_revoked_session_is_released_when_its_request_exits() {
         assert!(app.has(&job_lock));
     }
 }
+
+#[test]
+fn revocation_holds_if_the_login_has_expired_during_the_request() {
+    let mut app = TestApp::new("late-expired");
+    let (login, php_key, express_key) = (php_login(1, ""), new_key(), new_key());
+    let [save, ..] = express(&express_key, "1");
+    assert_eq!(app.page(&php_key, &login), OK);
+    app.assert_replies(&[(&save, OK)]);
+    let mut slow = app.open(&php_key);
+    for key in [&php_key, &express_key] {
+        app.assert_replies(&[(&format!("PEXPIRE {key} 1"), ":1")]);
+        wait_until("the session expires", || !app.has(key));
+    }
+    assert_eq!(app.revoke("1")["revoked"], 0);
+    assert!(
+        slow.call(&["SETEX", &php_key, "1440", &login])
+            .starts_with(REFUSED)
+    );
+    app.assert_replies(&[(&save, OK)]);
+    assert!(!app.has(&php_key) && !app.has(&express_key));
+    assert_eq!(app.page(&php_key, &login), OK);
+    assert!(app.has(&php_key));
+}
