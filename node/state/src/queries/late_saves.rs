@@ -270,6 +270,7 @@ impl State {
         let has_quarantine = quarantine_ms > 0 || self.needs_no_store_settings();
         let is_relevant = match old.writer {
             SessionWriter::ReadsBeforeWrite => has_quarantine,
+            _ if tombstone.database_copy().is_some() && self.drops_only_on_evidence() => true,
             _ if old.metadata.was_deleted => {
                 may_be_encrypted_login(old) && self.needs_no_store_settings()
             }

@@ -83,10 +83,12 @@ impl State {
         let key = key_record(&login);
         match last_read.filter(|_| key.writer == SessionWriter::ReadsBeforeWrite) {
             Some(index) => index == login.rev,
-            // Django gets an empty session for a login that it has copied, and deletes that at a real login.
             None => {
-                (!key.was_read || !key.writer.may_reuse_keys())
-                    && key.metadata.copy.is_none()
+                // A real login reads its key first. If that finds nothing, most frameworks then ignore
+                // the key, but Django finds an empty session in place of its database's copy.
+                let is_explained =
+                    key.was_read && (key.writer.may_reuse_keys() || key.metadata.copy.is_some());
+                !is_explained
                     && now.ms_since(revoked_at) < REQUEST_DURATION_MAX_MS
                     && (self.session_by_token(token)).is_some_and(|newest| newest.rev == login.rev)
             }

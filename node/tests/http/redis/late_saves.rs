@@ -115,7 +115,9 @@ fn django_finds_an_empty_session_instead_of_its_database_copy() {
     app.revoke("7");
     app.assert_replies(&[
         (&late_save, OK),
+        (&format!("DEL {copied}"), REFUSED),
         (&format!("GET {copied}"), &bulk("{ }")),
+        (&format!("DEL {copied}"), ":0"),
         (&format!("SET {copied} {{}} EX 600"), OK),
         (&late_save, OK),
         (&format!("GET {copied}"), &bulk("{}")),
