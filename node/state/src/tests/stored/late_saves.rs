@@ -7,6 +7,7 @@ use curfew_model::command::{
     Action, EndStoredSession, LISTED_SESSIONS_MAX, MovedLogin, Operation, PutCondition, Reach,
     RemoveCondition, RequestedLifetime, Selection,
 };
+use curfew_model::domain::{LimitMode, SessionLimit};
 
 impl TestEnv {
     pub(crate) fn delete_key(&mut self, key: u8) {
@@ -226,4 +227,27 @@ fn rename_cannot_escape_an_unfinished_revocation() {
     });
     env.run(Command::StoreSession(put));
     assert_eq!(env.lookup(0), None);
+}
+
+#[test]
+fn session_limit_closes_a_key_but_allows_its_deletion() {
+    for writer in [EXPRESS, PHP] {
+        let mode = LimitMode::EvictOldest;
+        let mut env = TestEnv::with_policy(|policy| {
+            policy.sessions_per_user = Some(SessionLimit { max: 1, mode })
+        });
+        env.run(Command::RaiseLevel(curfew_model::codec::NEWEST_LEVEL));
+        env.put(writer, LastRead::default(), 1, "ann", "first");
+        let stale_read = env.read_key(1);
+        env.put(writer, LastRead::default(), 2, "ann", "second");
+        assert_eq!(env.put(writer, stale_read, 1, "ann", "late"), 0);
+        assert_eq!(
+            (env.lookup(1), env.lookup(2)),
+            (None, some_session("ann", "second"))
+        );
+        assert!(
+            !env.state
+                .is_late_deletion((&token(1), "shop"), None, env.now)
+        );
+    }
 }
