@@ -369,7 +369,7 @@ pub fn late_save() -> Problem {
 }
 
 pub fn late_deletion() -> Problem {
-    let detail = "the session is already gone, because it was revoked; this request may have read it before that, so it must not continue under a new session ID";
+    let detail = "the session is already gone, because it was revoked; this request may have read it before that, so it must not continue under a new session ID. To log a user out everywhere, delete the session first, and then revoke the user";
     Problem {
         cause: Some(RejectionCause::LateSave),
         ..Problem::new(Kind::Conflict, detail)
