@@ -13,7 +13,7 @@ import sys
 from collections.abc import Awaitable, Callable
 from typing import Any, NoReturn, cast, overload
 
-from asgiref.sync import iscoroutinefunction, markcoroutinefunction
+from asgiref.sync import iscoroutinefunction, markcoroutinefunction, sync_to_async
 from django.conf import settings
 from django.http import HttpRequest, HttpResponse
 from django.http.response import HttpResponseBase, StreamingHttpResponse
@@ -24,6 +24,9 @@ from django.views.decorators.debug import sensitive_variables
 
 from ._request_scope import within
 from ._tracing import traced
+from .django_sessions._request import EngineSession, EngineState
+from .django_sessions._settings import engine_web
+from .django_sessions._store import active_exchange, is_engine_active
 from .errors import CurfewError
 from .settings import settings_error
 from .types import AcrName
@@ -55,7 +58,9 @@ class DjangoSession(Session):
 
     def __init__(self, web: Web, state: LoginState) -> None:
         super().__init__(web, state)
-        session = self.for_asyncio = AsyncSession(web, state, web.async_nodes)
+        kind = EngineSession if isinstance(state, EngineState) else AsyncSession
+        self.coroutines = kind(web, state, web.nodes)
+        session = self.for_asyncio = kind(web, state, web.async_nodes)
         self.alogin = session.login
         self.arefresh = session.refresh
         self.alogout = session.logout
@@ -110,8 +115,9 @@ class CurfewMiddleware:
     async_capable = True
 
     def __init__(self, get_response: Callable[[HttpRequest], Any]) -> None:
-        self._get_response = get_response
-        self._web = Web(**getattr(settings, "CURFEW", {}))
+        self._has_engine = is_engine_active()
+        self._get_response = _with_engine(get_response) if self._has_engine else get_response
+        self._web = engine_web() if self._has_engine else Web(**getattr(settings, "CURFEW", {}))
         django_cache.exclude_personalized_pages()
         if self._web.check_caches:
             django_cache.check()
@@ -158,7 +164,7 @@ class CurfewMiddleware:
 
     def _attach_session(self, request: HttpRequest, state: LoginState) -> Request:
         curfew_request = cast("Request", request)
-        curfew_request.curfew = DjangoSession(self._web, state)
+        curfew_request.curfew = DjangoSession(self._web, EngineState(request, state) if self._has_engine else state)
         return curfew_request
 
     def _attach_rejected_session(self, request: HttpRequest, error: CurfewError) -> Request:
@@ -213,6 +219,41 @@ class CurfewMiddleware:
             until_ended = session.for_asyncio.until_ended if stream.is_async else session.until_ended
             stream.streaming_content = until_ended(stream.streaming_content)
         return response
+
+
+def _with_engine(get_response: Callable[[HttpRequest], Any]) -> Callable[[Any], Any]:
+    """Opens Django's session before the view, and saves it afterward. A logout applies even if the view fails."""
+
+    def serve(request: Any) -> Any:
+        session, status = request.curfew, 500
+        with active_exchange.set(session.state.exchange):
+            try:
+                _run_or_reject(session, session.state.open)
+                status = (response := get_response(request)).status_code
+            finally:
+                _run_or_reject(session, session.state.close, status)
+        return response
+
+    async def serve_async(request: Any) -> Any:
+        session, status = request.curfew, 500
+        with active_exchange.set(session.state.exchange):
+            try:
+                await sync_to_async(_run_or_reject)(session, session.state.open)
+                status = (response := await get_response(request)).status_code
+            finally:
+                await sync_to_async(_run_or_reject)(session, session.state.close, status)
+        return response
+
+    return serve_async if iscoroutinefunction(get_response) else serve
+
+
+def _run_or_reject(session: DjangoSession, step: Callable[..., None], *arguments: object) -> None:
+    try:
+        step(*arguments)
+    except CurfewError as error:
+        if response_for_error(error, session.state.request) is None:
+            raise
+        session.refusal = error
 
 
 @overload

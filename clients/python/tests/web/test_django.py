@@ -1,31 +1,15 @@
 """Django's caches, test clients, and REST framework, against the fake cluster."""
 
-# ruff: noqa: E402 - Django needs its settings before these imports.
-
 import subprocess
 import sys
+from collections.abc import Iterator
 from typing import Any
 
-import django
+import django_project
 import pytest
-from django.conf import settings
-
-settings.configure(
-    SECRET_KEY="a key for tests",
-    ALLOWED_HOSTS=["*"],
-    INSTALLED_APPS=["django.contrib.auth", "django.contrib.contenttypes"],
-    DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}},
-    REST_FRAMEWORK={"DEFAULT_AUTHENTICATION_CLASSES": ["curfew.rest_framework.CurfewAuthentication"]},
-)
-django.setup()
-
-from collections.abc import Iterator
-
 from django.contrib.auth.models import User
 from django.core.cache import cache
-from django.core.management import call_command
 from django.core.wsgi import get_wsgi_application
-from django.db import connection
 from django.http import HttpRequest, HttpResponse
 from django.middleware.cache import UpdateCacheMiddleware
 from django.test import Client, override_settings
@@ -223,13 +207,12 @@ def test_rest_framework_distinguishes_401_from_503(curfew: StandIn) -> None:
 
 
 def test_rest_framework_loads_the_django_user(curfew: StandIn) -> None:
-    call_command("migrate", verbosity=0)
+    django_project.migrate()
     ada = User.objects.create(username="ada")
     inactive = User.objects.create(username="gone", is_active=False)
     assert APIClient().get("/api/row", headers=curfew.login(str(ada.pk)).headers).json() == "Hello ada"
     for user_id in (str(inactive.pk), "999", "no number"):
         assert APIClient().get("/api/row", headers=curfew.login(user_id).headers).status_code == 401
-    connection.connection.close()
 
 
 def test_decorator_called_with_a_request_fails() -> None:

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from typing import Any
 
+import django_project
 import jwt as pyjwt
 import pytest
 from cluster import Cluster, http, wait_until
@@ -87,6 +88,21 @@ def app(provider: Provider) -> Iterator[Flask]:
     shop = make_shop(nodes=provider.cluster.urls, api_key=provider.cluster.key)
     yield shop
     shop.extensions["curfew"].close()
+
+
+def django_options(request: Any, _user: object) -> dict[str, Any]:
+    return {"id_token": request.session.get("oidc_id_token")}
+
+
+def test_provider_logout_revokes_a_django_login_under_a_new_key(provider: Provider) -> None:
+    options = {"nodes": provider.cluster.urls, "api_key": provider.cluster.key, "feed": False}
+    with django_project.configured(options | {"login_options": f"{__name__}.django_options"}):
+        browser, user = django_project.Browser(), django_project.new_user()
+        browser(lambda request: request.session.update({"oidc_id_token": provider.sign(sid="django")}))
+        browser.log_in(user)(lambda request: request.session.cycle_key())
+        assert browser.user_id == user.pk
+        provider.log_out("django")
+        assert browser.user_id is None
 
 
 def test_provider_logout_revokes_the_session(provider: Provider, app: Flask) -> None:

@@ -6,6 +6,7 @@ from typing import Any, NamedTuple
 
 from .._request_scope import current_scope
 from ..errors import RequestRefused
+from .store import parse_timestamp
 
 
 class Operation(NamedTuple):
@@ -41,4 +42,6 @@ class Operations:
 def matches(selector: Mapping[str, Any], session: Mapping[str, Any]) -> bool:
     """Ignores ``except_session_id``."""
     has_tag = "tag" not in selector or selector["tag"] in session.get("tags", ())
-    return has_tag and selector.get("user_id", session["user_id"]) == session["user_id"]
+    cutoff = selector.get("issued_before")
+    is_older = cutoff is None or parse_timestamp(session["started_at"]) < parse_timestamp(cutoff)
+    return has_tag and is_older and selector.get("user_id", session["user_id"]) == session["user_id"]

@@ -127,7 +127,7 @@ class Routes:
             raise _problem(400, "session_data_too_large", "data exceeds session_data_max_bytes")
         if "user_id" not in members:
             ttl_seconds = min(ttl_seconds, ANONYMOUS_TTL_SECONDS)
-            self._release_token(members.get("session_token"))
+        self._release_token(members.get("session_token"))
         now = timestamp()
         session = {
             "session_id": f"ses_{encode(secrets.token_bytes(16))}",
@@ -540,7 +540,7 @@ def _parse_entries(data: bytes) -> dict[str, str]:
 def _validate_fields(fields: dict[str, Any], allowed: Iterable[str]) -> dict[str, Any]:
     if unknown := fields.keys() - set(allowed):
         raise _problem(400, "unknown_field", f"there is no field {min(unknown)}")
-    if unsupported := fields.keys() & UNSUPPORTED_FIELDS:
+    if unsupported := fields.keys() & (UNSUPPORTED_FIELDS - ({"issued_before"} if "user_id" in fields else set())):
         raise _unsupported_error(f"the field {min(unsupported)}")
     tags = fields.get("tags", [])
     if not (isinstance(tags, list) and all(map(_is_tag, tags)) and len(set(tags)) <= TAGS_MAX):

@@ -91,7 +91,7 @@ class Identifier:
         async with self.breaker.guard(nodes.sleep):
             return await call(*arguments, **fields)
 
-    async def _authenticate(self, nodes: Nodes, *, touch: bool, **fields: str) -> SessionAnswer:
+    async def _authenticate(self, nodes: Nodes, *, touch: bool, **fields: object) -> SessionAnswer:
         return await self._ask(nodes, nodes.client.authenticate, **fields, **({} if touch else {"touch": False}))
 
     async def is_ours(self, nodes: Nodes, jwt: str) -> bool:
@@ -141,6 +141,16 @@ class Identifier:
                         await self._background.submit(nodes, functools.partial(self._renew_early, token, cached))
                     return Identity(session, cached.jwt, token)
         return await self._renew_shared(nodes, token, is_revoked=is_revoked, touch=touch)
+
+    async def with_data(self, nodes: Nodes, token: str, *, touch: bool) -> tuple[Identity | None, SessionAnswer]:
+        """Reads a session's user and data in one call. An anonymous session has no identity."""
+        for fields in ({}, {"consistency": "strict"}):  # The verifier may know of a revocation before the node does.
+            response = await self._authenticate(nodes, touch=touch, session_token=token, with_data=True, **fields)
+            if "session_jwt" not in response:
+                return None, response
+            if identity := self._accept(response, token):
+                return identity, response
+        raise _session_changing_error()
 
     async def by_jwt(self, nodes: Nodes, jwt: str, *, touch: bool = True) -> Identity:
         """Returns the user of a JWT that came without its session token. Only its sender can renew it.

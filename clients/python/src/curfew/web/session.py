@@ -116,12 +116,7 @@ class AsyncSession(SessionAttributes):
     @TrackedCall
     async def login(self, user_id: str, **options: Unpack[LoginOptions]) -> None:
         """Creates a session and sets the cookie, revoking this browser's earlier session. Check the password first."""
-        if not isinstance(user_id, str) or not user_id:
-            raise TypeError("the user ID must be a non-empty string; pass str(user.id)")
-        reject_unknown("login", options, _LOGIN_OPTIONS)
-        self.web.refuse_cross_site(self.state.request)
-        self._require_unsent_headers()
-        self.state.require_checked_credentials()
+        self.check_login(user_id, options)
         fields, remember = self._login_fields(options)
         previous_token = None if "actor" in fields else self._previous_token()
         browser = self.web.browser_of(self.state)
@@ -166,6 +161,21 @@ class AsyncSession(SessionAttributes):
             self.state.end = None
             self._set_cookie(response)
         self.state.on_login()
+
+    def check_login(self, user_id: str, options: Mapping[str, Any]) -> None:
+        """Internal. Raises unless the arguments are valid and this request may log in."""
+        if not isinstance(user_id, str) or not user_id:
+            raise TypeError("the user ID must be a non-empty string; pass str(user.id)")
+        reject_unknown("login", options, _LOGIN_OPTIONS)
+        self.web.refuse_cross_site(self.state.request)
+        self._require_unsent_headers()
+        self.state.require_checked_credentials()
+
+    async def start(self, user_id: str, options: Any, previous_token: str | None) -> SessionAnswer:
+        """Internal. Creates a session for a framework that sets its own cookie."""
+        reject_unknown("login", options, _LOGIN_OPTIONS - {"remember", "rotation"})
+        async with self.web.identifier.breaker.guard_write(self._nodes.sleep):
+            return await self._start(user_id, self._login_fields(options)[0], previous_token, None)
 
     async def end_devices(self, selection: dict[str, Any], token: str) -> Any:
         """Internal. Logs out the devices that the user has selected on the devices page."""

@@ -5,12 +5,15 @@ import email.utils
 import time
 import warnings
 from dataclasses import dataclass, field
+from datetime import timedelta
 from http.cookies import Morsel, SimpleCookie
 from typing import Any
 from unittest.mock import patch
 
+import django_project
 import flask
 import flask_login  # type: ignore[import-untyped]
+from django.utils import timezone
 from itsdangerous import TimestampSigner
 from starlette.applications import Starlette
 from starlette.middleware import Middleware
@@ -104,6 +107,14 @@ class Site:
         self._client = self.cleanup.enter_context(TestClient(self.app, base_url=ORIGIN))
         return self
 
+    def django(self, *, is_async: bool = False, **settings: Any) -> Site:
+        """Its steps get the request, and may be coroutine functions. The original is the database engine."""
+        self.cleanup.enter_context(django_project.configured(self.curfew, **settings))
+        started = timezone.now()
+        self.cleanup.enter_context(patch.object(timezone, "now", lambda: started + timedelta(seconds=self._elapsed)))
+        self.app = django_project.Browser(is_async=is_async)
+        return self
+
     def __call__(self, step: Step) -> Any:
         """Runs a step inside a request, and returns its result."""
         self._step, self._result = step, None
@@ -111,6 +122,11 @@ class Site:
             client = self.app.test_client(use_cookies=False)
             self.response = client.get(f"{ORIGIN}/", headers=self._headers(), buffered=True)
             headers = self.response.headers.getlist("Set-Cookie")
+        elif isinstance(self.app, django_project.Browser):
+            self.app.cookies.clear()
+            self.app.cookies.update(self.cookies)
+            self._result, self.response = self.app(step), self.app.response
+            headers = [cookie.OutputString() for cookie in self.response.cookies.values()]
         else:
             self._client.cookies.clear()
             self.response = self._client.get("/", headers=self._headers())

@@ -2,7 +2,6 @@
 
 import contextlib
 import functools
-import json
 from collections.abc import Callable
 from typing import Any
 
@@ -197,7 +196,7 @@ class SessionObject:
         is_persistent = self._deadlines.lifetime.is_persistent(values)
         is_rolling = is_persistent and self._deadlines.lifetime.is_rolling
         is_renewed = is_activity and (values.modified or state.has_written_data or is_rolling)
-        changes = self._changes()
+        changes = values.changes(self._stored, self._encode, self._decode)
         if (values or state.has_written_data) and (is_renewed or (changes and not self._deadlines.is_set)):
             self._deadlines.renew()
         if (remembered := self._deadlines.remembered) and remembered.restores and not state.has_begun:
@@ -254,19 +253,6 @@ class SessionObject:
             login if is_now_remembered and login.path[0] in self.values.assigned and not state.login_changes else None
         )
 
-    def _changes(self) -> dict[str, str | None]:
-        values = self.values
-        changes: dict[str, str | None] = dict.fromkeys(self._stored.keys() - values.keys())
-        for key, value in dict.items(values):  # `values.items()` would count as reading every key.
-            stored = None if key in values.assigned or key in values.defaults else self._stored.get(key)
-            if stored is not None and (key in values.unread or not isinstance(value, (dict, list, tuple))):
-                continue
-            text = self._encode(value)
-            # Another SDK may have formatted an equal value differently.
-            if stored is None or (text != stored and text != self._encode(self._decode(stored))):
-                changes[_json_key(key)] = text
-        return changes
-
     async def _log_in(self, login: Login, entries: dict[str, str | None] | None) -> None:
         options: Any = {"provisional": True} if login.is_guessed else {}
         if entries is not None:
@@ -307,8 +293,3 @@ class SessionObject:
 
 def _refuse_late_logout() -> None:
     raise RuntimeError("the request has ended, so clearing its session object logs nobody out; call `logout` instead")
-
-
-def _json_key(key: object) -> str:
-    """Converts a key such as ``1`` as the frameworks' own serializers do."""
-    return key if isinstance(key, str) else str(*json.loads(json.dumps({key: None})))

@@ -1,6 +1,7 @@
 """Dicts that record what a comparison can't show, such as the assignment of an equal value."""
 
 import functools
+import json
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Self
@@ -152,11 +153,35 @@ class SessionValues(TrackedDict):
         self.mark_modified()
         self.on_clear()
 
+    def changes(
+        self, stored: Mapping[str, str], encode: Callable[[Any], str], decode: Callable[[str], Any]
+    ) -> dict[str, str | None]:
+        """Returns the text of each value that must be saved, and ``None`` for each key that was removed."""
+        changes: dict[str, str | None] = dict.fromkeys(stored.keys() - self.keys())
+        for key, value in dict.items(self):  # `self.items()` would count as reading every key.
+            old = None if key in self.assigned or key in self.defaults else stored.get(key)
+            if old is not None and (key in self.unread or isinstance(value, (str, int, float))):
+                continue
+            text = encode(value)
+            # Another SDK may have formatted an equal value differently.
+            if old is None or (text != old and text != encode(decode(old))):
+                changes[_json_key(key)] = text
+        return changes
+
+    def mark_saved(self) -> None:
+        self.assigned.clear()
+        self.defaults.clear()
+
     def _note_removal(self, key: str) -> None:
         if key in self:
             self.mark_modified()
         self.removed.add(key)
         self.assigned.discard(key)
+
+
+def _json_key(key: object) -> str:
+    """Converts a key such as ``1`` as the frameworks' own serializers do."""
+    return key if isinstance(key, str) else str(*json.loads(json.dumps({key: None})))
 
 
 def _touch_first(name: str) -> Callable[..., Any]:

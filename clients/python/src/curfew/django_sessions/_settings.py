@@ -1,0 +1,45 @@
+"""The engine's settings, and the connection to the cluster that all of a process's stores share."""
+
+import functools
+from typing import Any
+
+from django.apps import apps
+from django.conf import settings
+from django.core.signals import setting_changed
+from django.dispatch import receiver
+from django.utils.module_loading import import_string
+
+from ..settings import settings_error
+from ..web import LoginState, Web
+
+NAME = "curfew.django_sessions"
+
+
+class EngineWeb(Web):
+    """Leaves the session cookie to Django."""
+
+    def __init__(self, login_options: str | None = None, **options: Any) -> None:
+        if not apps.is_installed(NAME):
+            raise settings_error(f'add "{NAME}" to INSTALLED_APPS, so that a password change revokes sessions')
+        if unused := options.keys() & {"cookie", "remember"}:
+            raise settings_error(f"Django sets the session cookie; replace {min(unused)} with its SESSION_ setting")
+        super().__init__(**options)
+        self.login_options = import_string(login_options) if login_options else None
+
+    async def _authenticate_cookie(self, *_: object) -> None:
+        pass
+
+    def delete_cookie(self, state: LoginState) -> None:
+        pass
+
+
+@functools.cache
+def engine_web() -> EngineWeb:
+    return EngineWeb(**getattr(settings, "CURFEW", {}))
+
+
+@receiver(setting_changed)
+def _reload(setting: str, **_: object) -> None:
+    if setting in ("CURFEW", "INSTALLED_APPS") and engine_web.cache_info().currsize:
+        engine_web().nodes.close()
+        engine_web.cache_clear()
