@@ -5,7 +5,7 @@
   <artifactId>curfew-parent</artifactId>
   <version>0.8.0</version>
   <packaging>pom</packaging>
-  <description>Java libraries that verify Curfew JWTs and follow the revocation feed</description>
+  <description>Java libraries that verify Curfew JWTs and store Spring sessions in Curfew</description>
 
   <licenses>
     <license>
@@ -17,6 +17,7 @@
     <module>verifier</module>
     <module>grpc</module>
     <module>spring-boot-starter</module>
+    <module>session-spring-boot-starter</module>
   </modules>
 
   <properties>
@@ -113,7 +114,7 @@
   </build>
 
   <profiles>
-    <!-- Runs the starter's compiled tests again on Spring Boot 3.5. -->
+    <!-- Runs the starters' compiled tests again on Spring Boot 3.5. -->
     <profile>
       <id>boot-3</id>
       <properties>
@@ -121,7 +122,7 @@
         <!-- Later versions need Netty 4.2, which Spring Boot 3.5 doesn't have. -->
         <grpc.version>1.85.1</grpc.version>
         <maven.main.skip>true</maven.main.skip>
-        <test>example/curfew/spring/*Test</test>
+        <test>example/curfew/spring/*Test,example/curfew/session/*Test</test>
         <surefire.failIfNoSpecifiedTests>false</surefire.failIfNoSpecifiedTests>
       </properties>
     </profile>

@@ -13,8 +13,8 @@ from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 
-from servers import ROOT, START_SECONDS, Nodes, Server, run, run_checks
-from spring import JAVA_OPTIONS
+from servers import ROOT, START_SECONDS, Nodes, Server, run_checks
+from spring import JAVA_OPTIONS, maven
 from wire import PATIENCE_SECONDS, Exchange, Headers, until
 
 
@@ -149,10 +149,6 @@ def build(folder: Path) -> None:
     (project / "pom.xml").write_text(pom)
     maven(folder, "--file=libraries", "install", "-Dmaven.test.skip")
     maven(folder, "--file=orders", "package")
-
-
-def maven(folder: Path, *arguments: str) -> None:
-    run(["mvn", "--batch-mode", "--quiet", *arguments], folder, {"MAVEN_OPTS": " ".join(JAVA_OPTIONS)})
 
 
 if __name__ == "__main__":

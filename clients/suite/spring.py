@@ -3,6 +3,7 @@
 `scripts/interop spring` runs it.
 
 Requires `mvn`, `java`, `redis-server`, `openssl`, and the Python package `redis`. CURFEW_BIN is the path of the binary.
+It installs the session starter in the local Maven repository, as the manual does.
 Arguments select checks by part of their names. To test only one Spring Boot version, set CURFEW_TEST_BOOT to 4 or 3.5.
 """
 
@@ -28,7 +29,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
-from servers import ENVIRONMENT, ROOT, START_SECONDS, Nodes, Server, expect_blocks_from, run, run_checks
+from servers import ENVIRONMENT, ROOT, START_SECONDS, Nodes, Server, run, run_checks
 from wire import PATIENCE_SECONDS, Exchange, Headers, Response, until
 
 APPLICATIONS = ROOT / "cluster-tests/interop/applications"
@@ -44,23 +45,12 @@ REMEMBERED_SECONDS = 30 * 24 * 3600
 
 @dataclass(frozen=True)
 class Boot:
-    """What docs/use/spring.md specifies for a Spring Boot version."""
-
     version: str
-    dependencies: list[str]
-    customizer_package: str
     repository_property: str
 
-    @classmethod
-    def from_manual(cls, version: str) -> Boot:
-        rows = re.findall(r"^\| (.*) \|$", (ROOT / "docs/use/spring.md").read_text(), re.MULTILINE)
-        header, *body = (row.split(" | ") for row in rows[:4])
-        column = header.index(f"Spring Boot {version}")
-        dependencies, (package,), (repository,) = (re.findall(r"`(.+?)`", row[column]) for row in body)
-        return cls(version, dependencies, package, repository)
 
-
-BOOT_4, BOOT_3 = Boot.from_manual("4"), Boot.from_manual("3.5")
+BOOT_4 = Boot("4", "spring.session.data.redis.repository-type")
+BOOT_3 = Boot("3.5", "spring.session.redis.repository-type")
 
 
 def base64url(data: bytes) -> str:
@@ -198,7 +188,9 @@ def launch(nodes: Nodes, profiles: str, settings: Mapping[str, str], *options: s
     """Starts an instance of what `build` has made."""
     port = next(nodes.ports)
     own = {"SERVER_PORT": str(port), "SPRING_PROFILES_ACTIVE": profiles, "SHOP_PASSWORD": PASSWORD, **settings}
-    class_path = "source/target/classes:source/target/dependency/*"
+    has_own_client = {"own-redis", "without-starter"} & set(profiles.split(","))
+    scopes = ["compile", "runtime", *(["provided"] if has_own_client else [])]
+    class_path = ":".join(["source/target/classes", *(f"source/target/dependency/{scope}/*" for scope in scopes)])
     command = ["java", *JAVA_OPTIONS, "-cp", class_path, "shop.Shop", *options]
     shop = Shop(command, {**nodes.variables, **own}, port, nodes.folder / f"shop-{port}.log")
     nodes.cleanup.callback(shop.kill)
@@ -227,17 +219,26 @@ class Site(Nodes):
         shop.wait_for("/login", 200)
         return shop
 
+    def start_redis(self) -> str:
+        """Starts a Redis server, and returns its URL."""
+        port = next(self.ports)
+        command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
+        redis = Server(command, {}, port, self.folder / f"redis-{port}.log")
+        self.cleanup.callback(redis.kill)
+        until("Redis has started", lambda: "Ready to accept connections" in redis.log)
+        return f"redis://127.0.0.1:{port}/0"
+
     @cached_property
     def lettuce(self) -> Shop:
-        return self.start_shop("curfew,provider,remember-session")
+        return self.start_shop("provider,remember-session")
 
     @cached_property
     def jedis(self) -> Shop:
-        return self.start_shop("curfew,provider,jedis")
+        return self.start_shop("provider,without-starter,jedis")
 
     @cached_property
     def reactive(self) -> Shop:
-        return self.start_shop("curfew,provider,reactive,jackson")
+        return self.start_shop("provider,reactive,jackson")
 
     @property
     def shops(self) -> list[Shop]:
@@ -281,12 +282,14 @@ class Site(Nodes):
 
 
 def manual_shows_lines_of_the_example(site: Site) -> None:
-    files = [EXAMPLE / f"src/main/resources/application-{profile}.properties" for profile in ("curfew", "jedis")]
-    expect_blocks_from("docs/use/spring.md", "```properties\n", files)
-    (remember_me,) = re.findall("```java\n(.*)\n```", (ROOT / "docs/use/spring.md").read_text())
+    page = (ROOT / "docs/use/spring.md").read_text()
+    dependency, exclusions = ("".join(block.split()) for block in re.findall("```xml\n(.*?)```", page, re.DOTALL))
+    if site.boot is BOOT_3:
+        dependency = dependency.replace("</dependency>", f"{exclusions}</dependency>")
+    assert dependency in "".join((site.folder / "source/pom.xml").read_text().split())
+    assert (EXAMPLE / "src/main/resources/application-without-starter.properties").read_text().strip() in page
+    (remember_me,) = re.findall("```java\n(.*)\n```", page)
     assert remember_me in (EXAMPLE / "src/main/java/shop/ServletShop.java").read_text()
-    artifacts = re.findall(r"<artifactId>(.*(?:redis|session).*)<", (site.folder / "source/pom.xml").read_text())
-    assert sorted(artifacts) == sorted(site.boot.dependencies)
 
 
 def login_starts_one_session_of_its_user(site: Site) -> None:
@@ -342,7 +345,7 @@ def remembered_session_stays_revoked(site: Site) -> None:
 
 
 def remember_me_cookie_is_reported_after_revocation(site: Site) -> None:
-    shop = site.start_shop("curfew,remember-cookie")
+    shop = site.start_shop("remember-cookie")
     login = shop.log_in_with_remember_me("ned")
     # A browser that restarts keeps only this cookie. Without a revocation, that login is legitimate.
     (remember_me,) = (cookie.header for cookie in login.cookies if cookie.name == "remember-me")
@@ -446,13 +449,45 @@ def paused_node_logs_nobody_out(site: Site) -> None:
     work_through(site, signal.SIGSTOP)
 
 
+def application_starts_while_a_node_hangs(site: Site) -> None:
+    first = site.variables["REDIS_SENTINELS"].split(",")[0]
+    assert first == f"127.0.0.1:{site.members[1]['sentinel']}"
+    site.nodes[0].process.send_signal(signal.SIGSTOP)
+    shop = site.start_shop("default", "--server.servlet.session.cookie.same-site=strict")
+    login = shop.try_login("oli", PASSWORD)
+    assert [cookie.attributes["samesite"] for cookie in login.cookies] == ["strict"]
+    assert shop.user(cookie_in(login)) == "oli"
+    key = {"authorization": f"Bearer {site.variables['CURFEW_API_KEY']}", "content-type": "application/json"}
+    site.ask_node("POST", "/v1/sessions/revoke", key, json.dumps({"user_id": "oli"})).expect(200)
+    assert shop.user(cookie_in(login)) is None
+    shop.kill()
+
+
+def application_keeps_its_own_redis(site: Site) -> None:
+    """This instance has no Sentinels, like one that uses a single node."""
+    url = site.start_redis()
+    shop = site.start_shop("own-redis", f"--spring.data.redis.url={url}", "--REDIS_SENTINELS=")
+    cookie = shop.log_in("pia")
+    assert shop.send("GET /actuator/health", cookie).expect(200).json["status"] == "UP"
+
+    def redis(*command: str) -> str:
+        return run(["redis-cli", "-u", url, *command], site.folder).strip()
+
+    with Exchange(shop.port, "GET /orders/next", cookie) as exchange:
+        until(
+            "BLPOP outlasts the starter's failover", lambda: re.search(r"idle=[4-9] .*=blpop", redis("client", "list"))
+        )
+        redis("rpush", "orders", "tea")
+        assert exchange.response().expect(200).text == "tea"
+    assert redis("dbsize") == "0"
+    site.curfew("session", "revoke", "--user", "pia")
+    assert shop.user(cookie) is None
+    shop.kill()
+
+
 def logins_survive_import_and_way_back(site: Site) -> None:
-    port = next(site.ports)
-    command = ["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""]
-    redis, url = Server(command, {}, port, site.folder / "redis.log"), f"redis://127.0.0.1:{port}/0"
-    site.cleanup.callback(redis.kill)
-    until("Redis has started", lambda: "Ready to accept connections" in redis.log)
-    old = site.start_shop("default", f"--spring.data.redis.url={url}")
+    url = site.start_redis()
+    old = site.start_shop("without-starter", f"--spring.data.redis.url={url}")
     imported, own = old.log_in("kim"), site.lettuce.log_in("lea")
     assert (site.lettuce.user(imported), old.user(own)) == (None, None)
 
@@ -469,7 +504,7 @@ def logins_survive_import_and_way_back(site: Site) -> None:
 
 
 def indexed_repository_fails_at_its_start(site: Site) -> None:
-    shop = site.launch_shop("curfew", f"--{site.boot.repository_property}=indexed")
+    shop = site.launch_shop("default", f"--{site.boot.repository_property}=indexed")
     until("the start ends", lambda: shop.process.poll() is not None or "Started Shop" in shop.log, START_SECONDS)
     assert shop.process.poll() == 1, "the application has started"
     assert "remove `repository-type=indexed`" in shop.log
@@ -489,20 +524,26 @@ CHECKS = [
     logout_at_provider_ends_its_login,
     killed_node_logs_nobody_out,
     paused_node_logs_nobody_out,
+    application_starts_while_a_node_hangs,
+    application_keeps_its_own_redis,
     logins_survive_import_and_way_back,
     indexed_repository_fails_at_its_start,
 ]
 
 
 def build(folder: Path, boot: Boot = BOOT_4) -> None:
-    """Builds a copy of the example."""
-    source = shutil.copytree(EXAMPLE, folder / "source", ignore=shutil.ignore_patterns("target"))
+    """Installs the starter, and builds a copy of the example."""
+    ignore = shutil.ignore_patterns("target")
+    libraries = shutil.copytree(ROOT / "clients/java", folder / "libraries", ignore=ignore)
+    maven(libraries, "install", "-Dmaven.test.skip", "--projects=session-spring-boot-starter", "--also-make")
+    source = shutil.copytree(EXAMPLE, folder / "source", ignore=ignore)
     if boot is BOOT_3:
         shutil.copytree(EXAMPLE / "boot-3", source, dirs_exist_ok=True)
-        failover = source / "src/main/java/shop/LettuceFailover.java"
-        failover.write_text(failover.read_text().replace(BOOT_4.customizer_package, boot.customizer_package))
-    goals = ["compile", "dependency:copy-dependencies"]
-    run(["mvn", "--batch-mode", "--quiet", *goals], source, {"MAVEN_OPTS": " ".join(JAVA_OPTIONS)})
+    maven(source, "compile", "dependency:copy-dependencies", "-Dmdep.useSubDirectoryPerScope")
+
+
+def maven(folder: Path, *arguments: str) -> None:
+    run(["mvn", "--batch-mode", "--quiet", *arguments], folder, {"MAVEN_OPTS": " ".join(JAVA_OPTIONS)})
 
 
 def main() -> int:

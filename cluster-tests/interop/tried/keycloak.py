@@ -114,10 +114,12 @@ class Page:
             self.blog = blog.start(self.site, self.store, self.keycloak.issuer, self.ports, more_settings)
             self._more_settings = more_settings
 
-    def start_shop(self, *options: str, store: Store | None = None, count: int = 2) -> Instances:
+    def start_shop(
+        self, *options: str, store: Store | None = None, count: int = 2, profiles: str = "provider"
+    ) -> Instances:
         own = {"SHOP_ISSUER": self.keycloak.issuer, "SHOP_CLIENT_SECRET": CLIENT_SECRET, "SHOP_WAREHOUSE": ""}
         own.update(store or {})
-        servers = [spring.launch(self.site, "curfew,provider", own, *options) for _ in range(count)]
+        servers = [spring.launch(self.site, profiles, own, *options) for _ in range(count)]
         for server in servers:
             server.wait_for("/login", 200)
         return Instances("shop", servers, spring.PROVIDER_LOGIN)
@@ -265,7 +267,9 @@ def get_each_step_wrong(page: Page) -> None:
 def get_the_step_for_spring_wrong(page: Page) -> None:
     site, keycloak = page.site, page.keycloak
 
-    def try_shop(what: str, finding: str, *options: str, store: Store | None = None) -> None:
+    def try_shop(
+        what: str, finding: str, *options: str, store: Store | None = None, profiles: str = "provider"
+    ) -> None:
         with site.check(f"{what}: doctor says {finding}"):
             for name in re.findall(r"^provider +(\S+)", site.operate("providers", "list"), re.MULTILINE):
                 site.operate("providers", "remove", name)
@@ -273,7 +277,7 @@ def get_the_step_for_spring_wrong(page: Page) -> None:
                 site.operate("session", "revoke", "--application", application, "--yes")
             keycloak.set_up_client("shop", {URL: blog.add_provider(site, keycloak, page.proxy, "shop")})
             assert not blog.findings(site)
-            shop, browser = page.start_shop(*options, store=store, count=1), Browser(keycloak.server)
+            shop, browser = page.start_shop(*options, store=store, count=1, profiles=profiles), Browser(keycloak.server)
             try:
                 cookies = shop.log_in(keycloak, browser, "ada")
                 keycloak.log_out(browser)
@@ -283,11 +287,10 @@ def get_the_step_for_spring_wrong(page: Page) -> None:
             finally:
                 shop.stop()
 
-    store_setup = "org.springframework.boot.session.data.redis.autoconfigure.SessionDataRedisAutoConfiguration"
-    in_memory = f"--spring.autoconfigure.exclude={store_setup}"
+    in_memory = "--spring.autoconfigure.exclude=example.curfew.session.CurfewSessionAutoConfiguration"
     try_shop("Spring keeps its sessions in its memory", "logins_missing", in_memory)
     redis = f"--spring.data.redis.url={site.redis['REDIS_URL']}"
-    try_shop("Spring keeps its sessions in another Redis", "logins_missing", redis, "--spring.profiles.active=provider")
+    try_shop("Spring keeps its sessions in another Redis", "logins_missing", redis, profiles="provider,without-starter")
     try_shop("Spring has the variables of the blog", "id_token_unlinked", store=page.store)
     without_id_token = "--spring.security.oauth2.client.registration.company.scope=profile"
     with site.check("Spring does not ask for the scope openid: the login fails"):

@@ -12,7 +12,7 @@ class SpringBoot(Application):
     def __init__(self, site: Site) -> None:
         spring.build(site.folder)
         warehouse = spring.serve(next(site.ports), site.cleanup, lambda *_: relay.pause(site, "warehouse"))
-        self.server = spring.launch(site, "curfew,remember-session", {"SHOP_WAREHOUSE": warehouse})
+        self.server = spring.launch(site, "remember-session", {"SHOP_WAREHOUSE": warehouse})
         self.server.wait_for("/login", 200)
 
     def submit_login(self, browser: Browser, user: str) -> None:

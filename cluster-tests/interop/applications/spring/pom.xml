@@ -15,7 +15,7 @@
     <java.version>25</java.version>
   </properties>
 
-  <!-- A real application needs only one of webmvc and webflux, and one of Lettuce and Jedis. -->
+  <!-- A real application needs only one of webmvc and webflux. -->
   <dependencies>
     <dependency>
       <groupId>org.springframework.boot</groupId>
@@ -34,12 +34,25 @@
       <artifactId>spring-boot-starter-security-oauth2-client</artifactId>
     </dependency>
     <dependency>
+      <groupId>example.curfew</groupId>
+      <artifactId>curfew-session-spring-boot-starter</artifactId>
+      <version>0.8.0</version>
+    </dependency>
+    <!-- Only the profiles own-redis and without-starter run with these. -->
+    <dependency>
       <groupId>org.springframework.boot</groupId>
       <artifactId>spring-boot-starter-session-data-redis</artifactId>
+      <scope>provided</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework.boot</groupId>
+      <artifactId>spring-boot-starter-actuator</artifactId>
+      <scope>provided</scope>
     </dependency>
     <dependency>
       <groupId>redis.clients</groupId>
       <artifactId>jedis</artifactId>
+      <scope>provided</scope>
     </dependency>
   </dependencies>
 </project>

@@ -16,7 +16,7 @@
     <java.version>25</java.version>
   </properties>
 
-  <!-- A real application needs only one of web and webflux, and one of Lettuce and Jedis. -->
+  <!-- A real application needs only one of web and webflux. -->
   <dependencies>
     <dependency>
       <groupId>org.springframework.boot</groupId>
@@ -35,16 +35,31 @@
       <artifactId>spring-boot-starter-oauth2-client</artifactId>
     </dependency>
     <dependency>
+      <groupId>example.curfew</groupId>
+      <artifactId>curfew-session-spring-boot-starter</artifactId>
+      <version>0.8.0</version>
+      <exclusions>
+        <exclusion>
+          <groupId>org.springframework.boot</groupId>
+          <artifactId>spring-boot-session</artifactId>
+        </exclusion>
+      </exclusions>
+    </dependency>
+    <!-- Only the profiles own-redis and without-starter run with these. -->
+    <dependency>
       <groupId>org.springframework.boot</groupId>
       <artifactId>spring-boot-starter-data-redis</artifactId>
+      <scope>provided</scope>
     </dependency>
     <dependency>
-      <groupId>org.springframework.session</groupId>
-      <artifactId>spring-session-data-redis</artifactId>
+      <groupId>org.springframework.boot</groupId>
+      <artifactId>spring-boot-starter-actuator</artifactId>
+      <scope>provided</scope>
     </dependency>
     <dependency>
       <groupId>redis.clients</groupId>
       <artifactId>jedis</artifactId>
+      <scope>provided</scope>
     </dependency>
   </dependencies>
 </project>

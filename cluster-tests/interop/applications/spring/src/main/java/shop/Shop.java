@@ -8,8 +8,8 @@ import org.springframework.security.core.userdetails.User;
 import org.springframework.security.core.userdetails.UserDetails;
 
 /**
- * A shop whose sessions are in Curfew; see docs/use/spring.md. The profiles are curfew, provider, jedis, jackson,
- * reactive, remember-session, and remember-cookie.
+ * A shop whose sessions are in Curfew; see docs/use/spring.md. The profiles are provider, jackson, reactive,
+ * remember-session, remember-cookie, own-redis, without-starter, and jedis.
  */
 @SpringBootApplication
 public class Shop {
