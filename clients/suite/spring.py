@@ -284,6 +284,7 @@ class Site(Nodes):
 def manual_shows_lines_of_the_example(site: Site) -> None:
     page = (ROOT / "docs/use/spring.md").read_text()
     dependency, exclusions = ("".join(block.split()) for block in re.findall("```xml\n(.*?)```", page, re.DOTALL))
+    assert re.findall("<version>.*</version>", (ROOT / "clients/java/pom.xml").read_text())[0] in dependency
     if site.boot is BOOT_3:
         dependency = dependency.replace("</dependency>", f"{exclusions}</dependency>")
     assert dependency in "".join((site.folder / "source/pom.xml").read_text().split())
