@@ -47,6 +47,10 @@ impl State {
         assert_eq!(loaded.digest(), self.digest(), "the digest is out of date");
         assert_eq!(loaded.memory_bytes(), self.memory_bytes(), "memory");
         assert!(loaded.indexes == self.indexes, "an index misses a change");
+        let mut logins: Vec<_> = self.indexes.by_login.iter().map(|(key, ..)| *key).collect();
+        logins.dedup();
+        let rows = self.tables.logins.values().map(|login| login.key);
+        assert!(rows.eq(logins), "the logins and their sessions disagree");
         for rev in self.tables.links.keys_from(0) {
             assert!(
                 self.indexes.live.contains(rev),

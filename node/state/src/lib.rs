@@ -18,6 +18,7 @@ mod ledger;
 mod limits;
 mod lineage;
 mod load;
+mod logins;
 mod non_session;
 mod old_rules;
 mod outbox;

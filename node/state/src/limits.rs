@@ -81,6 +81,12 @@ pub const IMPORT_IDLE_TIMEOUT_MS: u64 = 7 * 24 * 3_600_000;
 /// The maximum number of logouts recorded for imports and reindexing. Reaching it closes all
 /// imports, which must then be restarted explicitly.
 pub(crate) const EXCLUSIONS_MAX: usize = if cfg!(test) { 20 } else { 1_000_000 };
+/// The maximum number of keys per login. A new key then ends the oldest.
+pub(crate) const LOGIN_KEYS_MAX: usize = if cfg!(test) { 4 } else { 100 };
+/// The maximum number of fields that a login remembers although no key holds them.
+pub(crate) const RELEASED_FIELDS_MAX: usize = if cfg!(test) { 4 } else { 64 };
+/// The maximum number of values that the API may replace in one login. Further changes fail.
+pub(crate) const CORRECTIONS_MAX: usize = if cfg!(test) { 20 } else { 2_000 };
 /// The maximum number of tombstones retained per session key.
 pub(crate) const TOMBSTONES_PER_KEY_MAX: usize = 8;
 /// The maximum age of a write to a key when it is applied. Clients time out after two seconds, so

@@ -15,6 +15,7 @@ mod hash;
 mod import;
 mod key_conversion;
 mod list;
+mod login_field;
 mod non_session;
 mod read;
 mod reindex;

@@ -8,7 +8,6 @@ use curfew_model::command::{ApplicationRead, Command};
 use curfew_model::domain::TokenHash;
 use curfew_service::error::{Problem, problems};
 use curfew_service::scope::ApiScope;
-use curfew_values::has_database_fallback;
 
 impl StoredSessions<'_> {
     /// Returns the value at `key`.
@@ -20,9 +19,6 @@ impl StoredSessions<'_> {
     /// Returns an empty session for a missing key if the framework would otherwise load the ended
     /// login from its own database.
     pub fn empty_value(self, key: &[u8]) -> Result<Option<Bytes>, Problem> {
-        if !has_database_fallback(key) {
-            return Ok(None);
-        }
         let token = self.token(key)?;
         let now = self.call.now();
         let value = self

@@ -501,7 +501,7 @@ impl StoredSessions<'_> {
         }
         if key
             .retained_session()
-            .is_some_and(|current| current.session.user_id == put.user_id)
+            .is_some_and(|current| self.call.state().keeps_session(&current.session, &put))
         {
             writes.push(StoredWrite::Store(put));
         } else {

@@ -2,23 +2,25 @@
 
 use crate::handle::decrypt_session_key;
 use curfew_consensus::propose::NotApplied;
-use curfew_model::command::ReindexedSession;
+use curfew_model::command::{LoginDetails, ReindexedSession};
 use curfew_model::domain::{
-    DatabaseCopy, LogIndex, NonSessionPatterns, Provider, ProviderLink, Session, SessionFields,
-    TAGS_MAX, Timestamp, ValueClass, ValueKind, check_tag, check_user_id,
+    Actor, DatabaseCopy, LogIndex, NonSessionPatterns, Provider, ProviderLink, Session,
+    SessionFields, TAGS_MAX, Timestamp, ValueClass, ValueKind, check_tag, check_user_id,
 };
 use curfew_service::error::Problem;
-use curfew_service::provider::link::login_from_stored_value;
+use curfew_service::provider::link::{login_from_id_token, login_from_stored_value};
 use curfew_service::service::Service;
+use curfew_service::sessions::login_field::{ValidField, parse_login_field};
 use curfew_state::{ApplicationStore, SessionData, State};
 use curfew_values::{
-    Guess, Inspection, ParseStatus, empty_session, extract_items, extract_text, guess_user,
+    Guess, Inspection, ParseStatus, extract_items, extract_login_field, extract_text, guess_user,
     inspect, inspect_quickly, may_be_login,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
+const IMPERSONATION_REASON: &str = "an impersonation in the application";
 const DEVICE_ATTRIBUTES: [&str; 2] = ["user_agent", "ip_address"];
 
 /// Bounds memory use by parsing only one large value at a time.
@@ -32,8 +34,9 @@ pub(crate) struct ValueReader {
     default_user_paths: Arc<[String]>,
     /// Whether the cluster's format level allows a [`ValueClass`].
     pub(crate) classifies_values: bool,
-    /// The application's identity providers, if any, and the current time.
-    providers: Option<(Arc<[Arc<Provider>]>, Timestamp)>,
+    application: String,
+    providers: Option<Arc<[Arc<Provider>]>>,
+    now: Timestamp,
 }
 
 pub(crate) struct ParsedValue {
@@ -46,6 +49,24 @@ pub(crate) struct ParsedValue {
     /// `None` if the application has no tag fields, or the value is unreadable.
     pub(crate) tags: Option<Vec<String>>,
     pub(crate) class: ValueClass,
+    /// Set if the value has a login field that isn't left over from another user.
+    pub(crate) field: Option<Box<Result<ValidField, Problem>>>,
+    pub(crate) details: Option<Box<LoginDetails>>,
+}
+
+impl ParsedValue {
+    /// Describes the copy of a login that the framework may keep in its database until `expires_at`.
+    pub(crate) fn database_copy(&self, expires_at: Timestamp) -> Option<DatabaseCopy> {
+        let empty_value = self.inspection.empty_session?;
+        Some(DatabaseCopy {
+            expires_at,
+            empty_value,
+        })
+    }
+
+    fn field_digest(&self) -> Option<u64> {
+        Some(self.details.as_ref()?.field.as_ref()?.digest)
+    }
 }
 
 pub(crate) fn value_reader(service: &Service, state: &State, application: &str) -> ValueReader {
@@ -53,13 +74,13 @@ pub(crate) fn value_reader(service: &Service, state: &State, application: &str) 
         classifies_values: state.classifies_values(),
         store: state.application_store(application).cloned(),
         default_user_paths: service.user_fields.clone(),
-        providers: state
-            .application_providers(application)
-            .map(|providers| (providers.clone(), service.cluster.now())),
+        application: application.to_owned(),
+        providers: state.application_providers(application).cloned(),
+        now: service.cluster.now(),
     }
 }
 
-/// Whether `value` identifies a different user or different tags from the session's.
+/// Whether `value` identifies a different user, tags, or login field from the session's.
 pub(crate) fn has_other_login(
     service: &Service,
     session: &Session,
@@ -74,8 +95,11 @@ pub(crate) fn has_other_login(
         .unwrap_or_default();
     let parsed = reader.inspect(&key, value, None)?;
     let counts = parsed.guess.is_none() || session.is_provisional;
+    let has_other_field = parsed.field_digest() != session.login().map(|login| login.digest);
     let is_other = (parsed.inspection.user).is_some_and(|user| user != session.user());
-    Ok(counts && is_other || parsed.tags.is_some_and(|tags| tags != session.tags))
+    Ok(counts && is_other
+        || has_other_field
+        || parsed.tags.is_some_and(|tags| tags != session.tags))
 }
 
 impl ValueReader {
@@ -110,20 +134,6 @@ impl ValueReader {
             exceptions: Vec::new(),
         };
         (self.store.as_ref()).map_or(&NONE, |store| &store.non_session_patterns)
-    }
-
-    /// Describes the copy of a login that the framework keeps in its database until `expires_at`.
-    pub(crate) fn database_copy(
-        &self,
-        key: &[u8],
-        value: &[u8],
-        expires_at: Timestamp,
-    ) -> Option<DatabaseCopy> {
-        let empty_value = empty_session(key, value)?;
-        Some(DatabaseCopy {
-            expires_at,
-            empty_value,
-        })
     }
 
     pub(crate) fn has_no_logins(&self) -> bool {
@@ -193,14 +203,14 @@ impl ValueReader {
         ttl_ms: Option<u64>,
     ) -> Result<ParsedValue, Problem> {
         let mut inspection = validate_inspection(inspection)?;
-        let providers = self.providers.as_ref();
+        let providers = self.providers.as_deref();
         let login = providers
-            .and_then(|(providers, now)| login_from_stored_value(providers, (key, value), *now));
-        let (link, sub) = login.map(|login| (login.link, login.user_id)).unzip();
+            .and_then(|providers| login_from_stored_value(providers, (key, value), self.now));
+        let (mut link, sub) = login.map(|login| (login.link, login.user_id)).unzip();
         if inspection.status == ParseStatus::Parsed {
             inspection.user = inspection.user.or(sub.flatten());
         }
-        let guess = (inspection.user.is_none() && self.guesses_users())
+        let mut guess = (inspection.user.is_none() && self.guesses_users())
             .then(|| guess_user(value, &inspection))
             .flatten()
             .filter(|guess| check_user_id(&guess.user).is_ok());
@@ -211,7 +221,31 @@ impl ValueReader {
             .then(|| self.extract_device(key, value))
             .flatten();
         let is_login = inspection.user.is_some() && inspection.status == ParseStatus::Parsed;
-        let tags = is_login.then(|| self.extract_tags(key, value)).flatten();
+        let mut tags = is_login.then(|| self.extract_tags(key, value)).flatten();
+        let user = (inspection.user.as_deref()).filter(|_| is_login && self.classifies_values);
+        let field = user
+            .filter(|_| inspection.may_have_login_field)
+            .and_then(|user| {
+                let text = extract_login_field(key, value)?;
+                parse_login_field(&text, (&self.application, user), self.now).transpose()
+            });
+        let staff = (inspection.actor.clone())
+            .filter(|staff| user.is_some_and(|user| user != staff) && check_user_id(staff).is_ok());
+        let mut details = LoginDetails {
+            actor: staff.map(|staff| Actor::within_login(staff, IMPERSONATION_REASON.to_owned())),
+            field: None,
+        };
+        if let Some(Ok(valid)) = &field {
+            // The field confirms a guessed user.
+            guess = None;
+            let (all_tags, _) = tags.get_or_insert((BTreeSet::new(), true));
+            all_tags.extend(valid.tags.iter().cloned());
+            let login = (providers.zip(valid.id_token.as_deref()))
+                .and_then(|(providers, token)| login_from_id_token(providers, token, self.now));
+            link = login.map(|login| login.link).or(link);
+            details.actor = valid.actor.clone().or(details.actor);
+            details.field = Some(valid.field.clone());
+        }
         let kind = if guess.as_ref().is_some_and(|guess| guess.is_name) {
             ValueKind::GuessedName
         } else if inspection.user.is_some() || inspection.is_session_format || link.is_some() {
@@ -223,10 +257,13 @@ impl ValueReader {
         };
         let class = self.classifies_values.then_some(ValueClass {
             kind,
-            has_missing_tags: tags.as_ref().is_some_and(|(_, is_complete)| !is_complete),
+            has_missing_tags: (tags.as_ref())
+                .is_some_and(|(tags, is_readable)| !is_readable || tags.len() > TAGS_MAX),
         });
         Ok(ParsedValue {
-            tags: tags.map(|(tags, _)| tags),
+            tags: tags.map(|(tags, _)| tags.into_iter().take(TAGS_MAX).collect()),
+            field: field.map(Box::new),
+            details: (details != LoginDetails::default()).then(|| Box::new(details)),
             class: class.unwrap_or_default(),
             inspection,
             guess,
@@ -236,7 +273,7 @@ impl ValueReader {
     }
 
     /// Returns the tags, and whether they are all that the tag fields contain.
-    fn extract_tags(&self, key: &[u8], value: &[u8]) -> Option<(Vec<String>, bool)> {
+    fn extract_tags(&self, key: &[u8], value: &[u8]) -> Option<(BTreeSet<String>, bool)> {
         let fields = &self.fields().filter(|fields| !fields.tag.is_empty())?.tag;
         let mut tags = BTreeSet::new();
         let mut is_readable = true;
@@ -251,8 +288,7 @@ impl ValueReader {
             );
         }
         tags.retain(|tag| check_tag(tag).is_ok());
-        let is_complete = is_readable && tags.len() <= TAGS_MAX;
-        Some((tags.into_iter().take(TAGS_MAX).collect(), is_complete))
+        Some((tags, is_readable))
     }
 
     /// Returns the user agent and IP address as canonical JSON, or `None` if the value has neither.
@@ -293,6 +329,12 @@ impl ValueReader {
         let guess = parsed.as_ref().and_then(|parsed| parsed.guess.clone());
         let tags = (parsed.as_ref().and_then(|parsed| parsed.tags.clone()))
             .filter(|tags| *tags != session.tags);
+        let details = parsed.as_ref().and_then(|parsed| parsed.details.clone());
+        let has_new_details = details.as_ref().is_some_and(|details| {
+            details.field.is_some() && session.login().is_none()
+                || details.actor.is_some() && session.actor.is_none()
+        });
+        let copy = (parsed.as_ref()).and_then(|parsed| parsed.database_copy(session.expires_at));
         let (inspection, link) = parsed
             .map(|parsed| (parsed.inspection, parsed.link))
             .unzip();
@@ -300,7 +342,7 @@ impl ValueReader {
         let inspection = inspection.filter(|inspection| inspection.status == ParseStatus::Parsed);
         let old = session
             .stored_key
-            .filter(|_| session.actor.is_none())?
+            .filter(|_| session.actor.as_ref().is_none_or(Actor::is_within_login))?
             .metadata;
         let is_unreadable = inspection.is_none();
         let parsed_user = inspection
@@ -323,9 +365,7 @@ impl ValueReader {
             Some(user) if user == user_id => guess.is_some(),
             _ => session.is_provisional,
         };
-        let copy = (user_id.is_some() && old.copy.is_none())
-            .then(|| self.database_copy(key, &data.data.0, session.expires_at))
-            .flatten();
+        let copy = copy.filter(|_| user_id.is_some() && old.copy.is_none());
         let has_device = user_id.is_some() && has_only_device_attributes(&session.attributes);
         let device = has_device
             .then(|| self.extract_device(key, &data.data.0))
@@ -341,8 +381,9 @@ impl ValueReader {
         let class = (class.filter(|_| has_key && !(is_unreadable && user_id.is_some())))
             .unwrap_or(old.class);
         let has_news = link.is_some() || copy.is_some() || tags.is_some() || class != old.class;
-        (!is_same || is_record || has_news).then_some(ReindexedSession {
+        (!is_same || is_record || has_news || has_new_details).then_some(ReindexedSession {
             tags,
+            details,
             link,
             rev: session.rev,
             versions: (session.version, data.version),

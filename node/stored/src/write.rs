@@ -366,6 +366,8 @@ impl StoredSessions<'_> {
             return Err(problems::key_moved());
         }
         let token = self.token(key)?;
+        let parsed = (self.parse_save(&reader, (key, &token), value, lifetime)).await?;
+        let copy = (lifetime.ms()).and_then(|ms| parsed.database_copy(self.call.now().plus_ms(ms)));
         let ParsedValue {
             inspection,
             guess,
@@ -373,7 +375,9 @@ impl StoredSessions<'_> {
             link,
             tags,
             class,
-        } = (self.parse_save(&reader, (key, &token), value, lifetime)).await?;
+            field,
+            details,
+        } = parsed;
         let has_new_key = self.uses_new_key_at_login(&reader);
         let is_php = inspection.writer == Writer::ReadsBeforeWrite;
         let secrets = &self.call.service.secrets;
@@ -430,8 +434,8 @@ impl StoredSessions<'_> {
                 inspection.saves_once_per_read && self.call.state().drops_only_on_evidence();
             metadata.device = device;
             metadata.tags = tags;
-            let expires_at = lifetime.ms().map(|ms| self.call.now().plus_ms(ms));
-            metadata.copy = expires_at.and_then(|at| reader.database_copy(key, value, at));
+            metadata.details = details;
+            metadata.copy = copy;
         } else {
             let has_users = self.call.state().has_visible_users(self.application());
             // Encryption changes a value at every save, so all such values count as equal.
@@ -443,6 +447,9 @@ impl StoredSessions<'_> {
             let compared = compared.filter(|_| !reader.has_no_logins());
             metadata.value_digest = compared.map(|value| digest(key, value));
             metadata.is_login_lock = self.is_login_lock(key, value);
+        }
+        if let Some(field) = field {
+            Box::pin(self.check_login_field(&put, *field)).await?;
         }
         if inspection.is_session_format {
             self.close_reads(|_| true);

@@ -1094,6 +1094,7 @@ fn stored_session_commands() -> Vec<Command> {
         },
     };
     let session = ReindexedSession {
+        details: None,
         class: Default::default(),
         is_provisional: false,
         is_record: false,

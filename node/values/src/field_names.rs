@@ -43,6 +43,8 @@ pub(crate) fn is_framework_name(name: &[u8]) -> bool {
             | b"1"
             | b"2"
             | b"_id"
+            | b"hijack_history"
+            | b"impersonatedBy"
             | b"id"
             | b"nameID"
             | b"oid"

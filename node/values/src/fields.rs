@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use crate::escapes::{unescape_java, unescape_json, unescape_pickle};
+use crate::login_field;
 use crate::scan::Scan;
 use crate::work_counter;
 
@@ -39,6 +40,20 @@ pub(crate) enum Value<'a> {
     /// Null or false, which frameworks write on logout.
     Null,
     Other,
+    /// Only an exact scan produces this and `Float`.
+    Bool(bool),
+    Float(f64),
+}
+
+/// What kind of group an exact scan has found.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Shape {
+    Map,
+    List,
+    /// An instance of a Python class, which may be a dictionary.
+    Object,
+    /// Some of its content was not retained.
+    Incomplete,
 }
 
 /// Identifies a map, list, or object within a value.
@@ -80,7 +95,9 @@ impl<'a> Value<'a> {
             | Value::SpringAttribute(_)
             | Value::Group(_)
             | Value::Null
-            | Value::Other => return None,
+            | Value::Other
+            | Value::Bool(_)
+            | Value::Float(_) => return None,
         };
         Some(Cow::Owned(text.into_bytes()))
     }
@@ -128,6 +145,9 @@ pub(crate) struct Fields<'a, 'n> {
     is_incomplete: bool,
     /// Whether these are PHP session variables, a format that nothing else uses.
     pub(crate) are_variables: bool,
+    pub(crate) may_have_login_field: bool,
+    /// The groups that aren't plain maps. Only an exact scan records them.
+    shapes: BTreeMap<GroupId, Shape>,
     remaining_elements: usize,
 }
 
@@ -147,6 +167,8 @@ impl<'a, 'n> Fields<'a, 'n> {
             is_nonempty: Vec::new(),
             is_incomplete: false,
             are_variables: false,
+            may_have_login_field: false,
+            shapes: BTreeMap::new(),
             remaining_elements: scan.limits.elements,
         }
     }
@@ -165,7 +187,7 @@ impl<'a, 'n> Fields<'a, 'n> {
             self.is_nonempty.resize(group + 1, false);
         }
         self.is_nonempty[group] = true;
-        let name = match name {
+        let text = match name {
             Value::Integer(_) | Value::Unsigned(_) if self.scan.keeps_lists => name.text(),
             // Only ASCII names and the first three list indexes are relevant.
             Value::Integer(..0 | 3..)
@@ -174,10 +196,34 @@ impl<'a, 'n> Fields<'a, 'n> {
             | Value::JavaText(_) => None,
             name => name.text().filter(|name| name.len() <= NAME_MAX_BYTES),
         };
-        name.is_some_and(|name| {
+        let is_retained = text.is_some_and(|name| {
             work_counter::count(name.len());
+            self.may_have_login_field |= login_field::NAMES.map(str::as_bytes).contains(&&*name);
             self.scan.is_relevant(&name) && self.insert(group, name, value)
-        })
+        });
+        // PHP's msgpack marks a map with a member that has no name.
+        if !is_retained && name != Value::Null {
+            self.set_shape(group, Shape::Incomplete);
+        }
+        is_retained
+    }
+
+    pub(crate) fn set_shape(&mut self, group: GroupId, shape: Shape) {
+        if self.scan.is_exact {
+            self.shapes.insert(group, shape);
+        }
+    }
+
+    pub(crate) fn shape(&self, group: GroupId) -> Shape {
+        self.shapes.get(&group).copied().unwrap_or(Shape::Map)
+    }
+
+    /// Returns a group's fields in their stored order. Stops once it has more than `max`.
+    pub(crate) fn members(&self, group: GroupId, max: usize) -> Vec<(&[u8], Value<'a>)> {
+        let mut members: Vec<_> = self.with_prefix(group, "").take(max + 1).collect();
+        members.sort_unstable_by_key(|(_, field)| field.order);
+        let members = members.into_iter();
+        members.map(|(name, field)| (name, field.value)).collect()
     }
 
     /// Records a PHP object property. PHP prefixes private properties with the class
@@ -237,7 +283,7 @@ impl<'a, 'n> Fields<'a, 'n> {
     pub(crate) fn is_blank(&self, value: Value) -> bool {
         match value {
             Value::Group(group) => self.is_nonempty.get(group) != Some(&true),
-            value => matches!(value, Value::Null | Value::Text([])),
+            value => matches!(value, Value::Null | Value::Bool(false) | Value::Text([])),
         }
     }
 

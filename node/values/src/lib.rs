@@ -18,6 +18,7 @@ mod fields;
 mod formats;
 mod frameworks;
 mod hash;
+mod login_field;
 mod paths;
 mod reader;
 mod scan;
@@ -30,10 +31,10 @@ mod unpack;
 mod work_counter;
 
 pub use ciphertext::looks_encrypted;
-pub use copies::{empty_session, has_database_fallback};
 use fields::Fields;
 use formats::Format;
 pub use hash::StoredHash;
+pub use login_field::{LoginFieldText, extract_login_field};
 pub use paths::{PathError, check_path};
 use scan::Scan;
 pub use survey::guess::{Guess, guess_user, may_be_encrypted_session, may_be_login};
@@ -55,6 +56,13 @@ pub struct Inspection {
     pub is_session_format: bool,
     /// Whether the framework follows each read with at most one save.
     pub saves_once_per_read: bool,
+    /// The staff member who is impersonating `user` through a library that Curfew knows.
+    pub actor: Option<String>,
+    /// Whether something in the value is named like the login field. See [`extract_login_field`].
+    pub may_have_login_field: bool,
+    /// If the framework may have a copy of the session in its database, the value that keeps it from
+    /// reading that copy.
+    pub empty_session: Option<[u8; 3]>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,6 +125,9 @@ fn inspect_with_scan(value: &[u8], scan: &Scan) -> Inspection {
         is_remembered: false,
         is_session_format: false,
         saves_once_per_read: false,
+        actor: None,
+        may_have_login_field: false,
+        empty_session: None,
     };
     if value.is_empty() {
         return without_user(ParseStatus::Parsed);

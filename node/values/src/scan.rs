@@ -3,6 +3,7 @@
 use std::cell::Cell;
 
 use crate::field_names::{is_framework_name, is_in_path, is_index, may_identify_user};
+use crate::fields::Value;
 use crate::paths;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -39,6 +40,8 @@ pub(crate) struct Scan<'n> {
     is_guessing: bool,
     /// Whether to retain all items of a list, and not only the first three.
     pub(crate) keeps_lists: bool,
+    /// Whether to retain Booleans, fractions, and the kind of each group.
+    pub(crate) is_exact: bool,
     /// The total size of the serialized fields parsed so far.
     nested_bytes: Cell<usize>,
     is_too_large: Cell<bool>,
@@ -61,6 +64,7 @@ impl<'n> Scan<'n> {
             guessed_paths: 0,
             is_guessing: false,
             keeps_lists: false,
+            is_exact: false,
             key,
             limits: DEFAULT_LIMITS,
             nested_bytes: Cell::new(0),
@@ -74,6 +78,47 @@ impl<'n> Scan<'n> {
             prefixes: vec![""],
             ..Self::new(b"", &[])
         }
+    }
+
+    /// Creates a scan that retains everything that JSON can express.
+    pub(crate) fn exact(key: &'n [u8]) -> Self {
+        Self {
+            key,
+            keeps_lists: true,
+            is_exact: true,
+            ..Self::all_fields()
+        }
+    }
+
+    pub(crate) fn boolean(&self, flag: bool) -> Value<'static> {
+        match flag {
+            _ if self.is_exact => Value::Bool(flag),
+            true => Value::Other,
+            false => Value::Null,
+        }
+    }
+
+    /// An integer that is too large is text, except in an exact scan.
+    pub(crate) fn integer<'a>(&self, digits: &'a [u8]) -> Value<'a> {
+        match Value::from_digits(digits) {
+            Value::Text(_) if self.is_exact => Value::Other,
+            value => value,
+        }
+    }
+
+    /// Calls `read` only if the scan retains fractions.
+    pub(crate) fn float(&self, read: impl FnOnce() -> Option<f64>) -> Value<'static> {
+        let number = self.is_exact.then(read).flatten();
+        number.map_or(Value::Other, Value::Float)
+    }
+
+    pub(crate) fn float_from_text(&self, text: &[u8]) -> Value<'static> {
+        self.float(|| str::from_utf8(text).ok()?.parse().ok())
+    }
+
+    /// Reads a big-endian double.
+    pub(crate) fn float_from_bytes(&self, bytes: &[u8]) -> Value<'static> {
+        self.float(|| Some(f64::from_be_bytes(*bytes.first_chunk()?)))
     }
 
     pub(crate) fn user_fields() -> Self {

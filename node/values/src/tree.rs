@@ -3,7 +3,7 @@
 //! The format parsers call this with each element of a value, in order. Open groups are kept in a
 //! list instead of on the call stack, so a deeply nested value cannot cause a stack overflow.
 
-use crate::fields::{Fields, GroupId, ROOT, Value};
+use crate::fields::{Fields, GroupId, ROOT, Shape, Value};
 use crate::paths::SEGMENTS_MAX;
 use crate::scan::Scan;
 
@@ -72,6 +72,9 @@ impl<'a, 'n> Tree<'a, 'n> {
                 GroupKind::Map | GroupKind::Object => TreePosition::Name,
             };
             self.tracked.push(TrackedGroup { id, position });
+            if kind == GroupKind::List {
+                self.fields.set_shape(id, Shape::List);
+            }
         }
         self.push(kind, remaining)
     }
@@ -104,6 +107,10 @@ impl<'a, 'n> Tree<'a, 'n> {
     /// Counts a skipped element. Returns `None` once the limit is exceeded.
     pub(crate) fn count_element(&mut self) -> Option<()> {
         self.fields.count_element()
+    }
+
+    pub(crate) fn scan(&self) -> &'n Scan<'n> {
+        self.fields.scan()
     }
 
     pub(crate) fn depth(&self) -> usize {

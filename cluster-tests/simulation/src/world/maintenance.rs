@@ -106,6 +106,7 @@ fn reindex(state: &State, now: Timestamp, max: u64) -> Option<Command> {
         let session = state.session_by_rev(rev)?;
         let data = state.session_data(rev)?;
         Some(ReindexedSession {
+            details: None,
             class: Default::default(),
             rev,
             versions: (session.version, data.version),

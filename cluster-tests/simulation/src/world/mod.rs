@@ -5,6 +5,7 @@ mod api;
 mod faults;
 mod hosts;
 mod invariants;
+mod login_fields;
 mod machine;
 mod maintenance;
 mod node;

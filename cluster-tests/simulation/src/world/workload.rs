@@ -6,7 +6,7 @@ use super::node::Node;
 use super::plan::Plan;
 use super::recorder::{self, Recorder, pick_recent};
 use super::writes::{propose_opaque, write};
-use super::{maintenance, reads};
+use super::{login_fields, maintenance, reads};
 use crate::history::{CallNumber, NewSession, Request, Response, RevokeScope, StoredKey};
 use curfew_model::command::{Command, DeleteExpired};
 use curfew_platform::clock::wait::sleep;
@@ -45,6 +45,7 @@ pub(super) fn tick(plan: &Plan, hosts: &Hosts) {
     if one_in(plan.write_interval_ms) {
         match recorder::with(|recorder| random_write(plan, recorder)) {
             Some(request) => host.call(|node| write(node, request)),
+            None if one_in(2) => host.call(login_fields::send_random_command),
             None => host.call(maintenance::propose_random_command),
         }
     } else if one_in(50) {
@@ -65,12 +66,12 @@ fn pick_session_to_read(recorder: &Recorder) -> Option<CallNumber> {
     (exists || one_in(8)).then_some(session)
 }
 
-/// Returns a random write, or `None` if an admin command should be sent instead.
+/// Returns a random write, or `None` if a command that the history checker doesn't model should be sent instead.
 fn random_write(plan: &Plan, recorder: &mut Recorder) -> Option<Request> {
     let user = below(plan.users);
     let key = random_key(plan);
     let (session, params) = pick_recent(&recorder.starts).unwrap_or_default();
-    let request = match below(121) {
+    let request = match below(133) {
         _ if recorder.starts.is_empty() => Request::Start(NewSession::default()),
         0..40 => {
             let index = recorder.history.calls[session].index();

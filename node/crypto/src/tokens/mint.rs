@@ -110,7 +110,7 @@ impl<'a> From<&'a Session> for JwtContent<'a> {
             actor_id: session.actor.as_ref().map(|actor| actor.user_id.as_str()),
             client_id: &session.client_id,
             audience: &session.audience,
-            started_at: session.started_at,
+            started_at: session.logged_in_at(),
             factors: &session.factors,
             claims: &session.claims,
             tags: &session.tags,

@@ -1,11 +1,12 @@
 //! The commands for stored sessions.
 
 use super::lifetime::RequestedLifetime;
+use super::login_field::{LoginDetails, LoginField};
 use super::non_session::NonSessionWrite;
 use crate::codec::Since;
 use crate::domain::{
-    Blob, DatabaseCopy, ImportOrigin, LogIndex, NonSessionPatterns, ProviderLink, SealedSecret,
-    Session, SessionId, SessionWriter, Timestamp, TokenHash, ValueClass,
+    Actor, Blob, DatabaseCopy, ImportOrigin, LogIndex, NonSessionPatterns, ProviderLink,
+    SealedSecret, Session, SessionId, SessionWriter, Timestamp, TokenHash, ValueClass,
 };
 use crate::tagged;
 use serde::{Deserialize, Serialize};
@@ -77,6 +78,16 @@ pub struct StoreSession {
     pub metadata: WriteMetadata,
 }
 
+impl StoreSession {
+    pub fn login_field(&self) -> Option<&LoginField> {
+        self.metadata.details.as_ref()?.field.as_ref()
+    }
+
+    pub fn actor(&self) -> Option<&Actor> {
+        self.metadata.details.as_ref()?.actor.as_ref()
+    }
+}
+
 /// Additional information that the proposer gathered about a write.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
 pub struct WriteMetadata {
@@ -136,6 +147,8 @@ pub struct WriteMetadata {
     pub saves_once_per_read: bool,
     #[serde(with = "Since::<28>")]
     pub class: ValueClass,
+    #[serde(with = "Since::<28>")]
+    pub details: Option<Box<LoginDetails>>,
 }
 
 impl WriteMetadata {
@@ -421,6 +434,8 @@ pub struct ReindexedSession {
     pub tags: Option<Vec<String>>,
     #[serde(with = "Since::<28>")]
     pub class: ValueClass,
+    #[serde(with = "Since::<28>")]
+    pub details: Option<Box<LoginDetails>>,
 }
 
 /// Starts recording an application's logouts, so that an import cannot restore a revoked session.

@@ -18,3 +18,20 @@ pub struct Actor {
     /// The justification, such as a support ticket number.
     pub reason: String,
 }
+
+impl Actor {
+    /// An actor who has no other session, because a web framework has switched the user of the actor's
+    /// own login. `apply` sets the session ID to that of the impersonation.
+    pub fn within_login(user_id: String, reason: String) -> Self {
+        Self {
+            rev: 0,
+            session_id: SessionId([0; 16]),
+            user_id,
+            reason,
+        }
+    }
+
+    pub fn is_within_login(&self) -> bool {
+        self.rev == 0
+    }
+}

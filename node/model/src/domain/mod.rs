@@ -89,7 +89,7 @@ pub use session::{
 };
 pub use state_limit::StateLimit;
 pub use stored_session::{
-    DEFAULT_QUARANTINE_MS, DatabaseCopy, DropReason, ImportOrigin, KeyMetadata,
+    DEFAULT_QUARANTINE_MS, DatabaseCopy, DropReason, ImportOrigin, KeyLogin, KeyMetadata, LoginId,
     SESSION_KEY_MAX_BYTES, SessionFields, SessionWriter, StoredSessionKey, ValueClass, ValueKind,
     has_condition,
 };

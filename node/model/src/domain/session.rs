@@ -4,8 +4,8 @@
 
 use super::basic::validation::NAME_MAX_BYTES;
 use super::{
-    Actor, BrowserHash, DatabaseCopy, EndReason, LogIndex, Rotation, SessionId, StoredSessionKey,
-    Timestamp, TokenHash,
+    Actor, BrowserHash, DatabaseCopy, EndReason, KeyLogin, LogIndex, Rotation, SessionId,
+    StoredSessionKey, Timestamp, TokenHash,
 };
 use crate::codec::{Since, TextSince};
 use crate::tagged;
@@ -99,6 +99,16 @@ pub struct SessionLimits {
 impl SessionLimits {
     pub fn is_empty(self) -> bool {
         self == Self::default()
+    }
+
+    /// Returns the lower of each limit.
+    #[must_use]
+    pub fn min(self, other: Self) -> Self {
+        let lower = |limits: [Option<u64>; 2]| limits.into_iter().flatten().min();
+        Self {
+            idle_timeout_ms: lower([self.idle_timeout_ms, other.idle_timeout_ms]),
+            max_age_ms: lower([self.max_age_ms, other.max_age_ms]),
+        }
     }
 }
 
@@ -213,10 +223,21 @@ impl Session {
             .sum()
     }
 
-    /// Returns the time of the most recent factor, or the start time if there are no factors.
+    /// Set if this is a stored session with a login field.
+    pub fn login(&self) -> Option<KeyLogin> {
+        self.stored_key.as_ref()?.metadata.login
+    }
+
+    /// Returns when the login began, which may have been under another key.
+    pub fn logged_in_at(&self) -> Timestamp {
+        self.login()
+            .map_or(self.started_at, |login| login.started_at)
+    }
+
+    /// Returns the time of the most recent factor, or of the login if there are no factors.
     pub fn authenticated_at(&self) -> Timestamp {
         let times = self.factors.iter().map(|factor| factor.at);
-        times.max().unwrap_or(self.started_at)
+        times.max().unwrap_or_else(|| self.logged_in_at())
     }
 
     /// Returns whether the session is marked as ended because it reached its maximum age.

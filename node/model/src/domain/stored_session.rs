@@ -84,6 +84,25 @@ pub struct KeyMetadata {
     pub unsaved_reads: Option<u16>,
     #[serde(with = "Since::<28>")]
     pub class: ValueClass,
+    #[serde(with = "Since::<28>")]
+    pub login: Option<KeyLogin>,
+}
+
+/// A hash of a login field's `login_id`, its application, and the person who has logged in.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct LoginId(pub [u8; 16]);
+
+/// Connects a key that has a login field to the other keys of its login.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct KeyLogin {
+    /// The key of the login's own record.
+    pub key: LogIndex,
+    /// When the login's first session started.
+    pub started_at: Timestamp,
+    /// A hash of the field that this key holds.
+    pub digest: u64,
+    /// When the login first carried that field's user, tags, and claims.
+    pub field_since: LogIndex,
 }
 
 /// What parsing revealed about a value, apart from its user.

@@ -84,7 +84,16 @@ pub fn login_from_stored_value(
     let custom_fields: Vec<_> = custom_fields.into_iter().cloned().collect();
     let text =
         curfew_values::extract_full_text(key, value, &custom_fields, &DEFAULT_ID_TOKEN_FIELDS)?;
-    let jwt = ProviderJwt::decode(&text).ok();
+    login_from_id_token(providers, &text, now)
+}
+
+/// Returns the provider login of an ID token that an application has stored.
+pub fn login_from_id_token(
+    providers: &[Arc<Provider>],
+    id_token: &str,
+    now: Timestamp,
+) -> Option<ProviderLogin> {
+    let jwt = ProviderJwt::decode(id_token).ok();
     let Some(mut login) =
         jwt.and_then(|jwt| parse_login(find_issuing_provider(providers, &jwt)?, &jwt))
     else {

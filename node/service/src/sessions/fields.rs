@@ -1,15 +1,34 @@
-//! Validates a session's attributes, claims, and tags.
+//! Validates a session's attributes, claims, tags, factors, and lifetimes.
 
 use crate::error::{Kind, Problem};
-use crate::json;
+use crate::json::{self, DateTime};
 use curfew_crypto::tokens;
-use curfew_model::domain::{CLAIMS_MAX_BYTES, TAGS_MAX, check_tag};
+use curfew_model::domain::{
+    CLAIMS_MAX_BYTES, Factor, METHOD_MAX_CHARS, TAGS_MAX, Timestamp, check_tag, is_valid_method,
+};
+use curfew_state::FACTORS_MAX;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 /// Maximum size of a session's attributes as canonical JSON.
 pub(crate) const ATTRIBUTES_MAX_BYTES: usize = 4096;
 /// Maximum nesting depth of attributes and claims.
 pub const OBJECT_DEPTH_MAX: usize = 16;
+/// How far in the future a factor's timestamp may be, to allow for application clock skew.
+const FACTOR_SKEW_MAX_MS: u64 = 60_000;
+
+/// A factor with which the user has authenticated.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FactorRequest {
+    /// The method, such as `pwd` or `otp`.
+    #[schemars(length(min = 1, max = METHOD_MAX_CHARS))]
+    pub method: String,
+    /// When your application verified the factor. The default is now.
+    pub at: Option<DateTime>,
+}
+
 pub fn policy_cap_error(field: &str, cap_ms: u64) -> Problem {
     Problem::new(
         Kind::AbovePolicyCap,
@@ -91,4 +110,59 @@ pub fn validate_tags(mut tags: Vec<String>) -> Result<Vec<String>, Problem> {
     tags.sort_unstable();
     tags.dedup();
     Ok(tags)
+}
+
+/// Checks a lifetime and converts it from seconds to milliseconds.
+pub fn validate_lifetime(
+    field: &str,
+    seconds: Option<u64>,
+    cap_ms: Option<u64>,
+) -> Result<Option<u64>, Problem> {
+    let Some(seconds) = seconds else {
+        return Ok(None);
+    };
+    if seconds == 0 {
+        return Err(Problem::invalid_field(format!(
+            "{field} must be at least 1"
+        )));
+    }
+    let ms = seconds.saturating_mul(1000);
+    match cap_ms {
+        Some(cap) if ms > cap => Err(policy_cap_error(field, cap)),
+        _ => Ok(Some(ms)),
+    }
+}
+
+/// Validates a factor. A timestamp that is missing or slightly in the future becomes `now`.
+pub fn validate_factor(
+    field: &str,
+    entry: FactorRequest,
+    now: Timestamp,
+) -> Result<Factor, Problem> {
+    let FactorRequest { method, at } = entry;
+    if !is_valid_method(&method) {
+        return Err(Problem::invalid_field(format!(
+            "{field}.method must be 1 to {METHOD_MAX_CHARS} visible ASCII characters"
+        )));
+    }
+    let at = at.map_or(now, |DateTime(at)| at);
+    if at > now.plus_ms(FACTOR_SKEW_MAX_MS) {
+        return Err(Problem::invalid_field(format!(
+            "{field}.at must not be in the future; cluster time is {now}"
+        )));
+    }
+    Ok(Factor {
+        method,
+        at: at.min(now),
+    })
+}
+
+pub fn validate_factors(
+    factors: Vec<FactorRequest>,
+    now: Timestamp,
+) -> Result<Vec<Factor>, Problem> {
+    json::check_count("factors", factors.len(), FACTORS_MAX)?;
+    (factors.into_iter().enumerate())
+        .map(|(index, entry)| validate_factor(&format!("factors[{index}]"), entry, now))
+        .collect()
 }

@@ -6,6 +6,7 @@ mod data;
 pub mod fields;
 pub mod impersonation;
 pub mod keyed_data;
+pub mod login_field;
 pub mod operation;
 pub mod refresh;
 pub mod revoke;

@@ -76,16 +76,7 @@ impl ServiceCall<'_> {
         context: &StartContext,
     ) -> Result<AppliedWrite, Problem> {
         self.caller.require_scope(ApiScope::SessionsWrite)?;
-        let authenticated_at = request.factors.iter().map(|factor| factor.at).max();
-        let max_ages = [context.policy.session_max_age_ms, request.max_age_ms];
-        if let Some((at, age_ms)) = authenticated_at.zip(max_ages.into_iter().flatten().min())
-            && context.now.ms_since(at) >= age_ms
-        {
-            return Err(Problem::new(
-                Kind::AuthenticationTooOld,
-                "factors: the newest factor is older than session_max_age_seconds or max_age_seconds; authenticate the user again",
-            ));
-        }
+        check_factor_age(&request.factors, request.max_age_ms, context)?;
         let browser = request.browser.map(|id| self.browser_hash(id));
         let replaced = request.replaced_token.map(SessionSelector::Token);
         if let Some(target) = &replaced {
@@ -308,6 +299,25 @@ fn build_start_command(
         request: request.request,
         sessions_per_user_tag: request.sessions_per_user_tag,
     }
+}
+
+/// Fails if a login with these factors would already be past its maximum age.
+pub(crate) fn check_factor_age(
+    factors: &[Factor],
+    max_age_ms: Option<u64>,
+    context: &StartContext,
+) -> Result<(), Problem> {
+    let authenticated_at = factors.iter().map(|factor| factor.at).max();
+    let max_ages = [context.policy.session_max_age_ms, max_age_ms];
+    if let Some((at, age_ms)) = authenticated_at.zip(max_ages.into_iter().flatten().min())
+        && context.now.ms_since(at) >= age_ms
+    {
+        return Err(Problem::new(
+            Kind::AuthenticationTooOld,
+            "factors: the newest factor is older than session_max_age_seconds or max_age_seconds; authenticate the user again",
+        ));
+    }
+    Ok(())
 }
 
 /// Checks the combined size of a session's attributes and claims.

@@ -203,7 +203,8 @@ fn describe_missing_tag(state: &State, name: &str, tag: &str, has_match: bool) -
             )
         })
     } else {
-        (!has_match && counts.with_user > 0 && state.may_store_logins(name)).then(|| {
+        let has_no_tags = counts.with_user > 0 && counts.with_login_field == 0;
+        (!has_match && has_no_tags && state.may_store_logins(name)).then(|| {
             format!(
                 "no field gives the stored logins of {name} such a tag. Run `{command} --tag NAME=PATH` and repeat the revocation, or limit it to another application"
             )

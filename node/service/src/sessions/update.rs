@@ -170,6 +170,11 @@ impl SessionUpdate {
                 "add_factor: the session has no user yet; start one with user_id and visitor_token, or with replaces_token if it is provisional",
             ));
         }
+        if (self.add_factor.is_some() || self.tags.is_some()) && current.login().is_some() {
+            return Err(Problem::invalid_field(
+                "this session gets its factors and tags from its `curfew` field; change them there",
+            ));
+        }
         if self.add_factor.is_some() && current.actor.is_some() {
             return Err(Problem::invalid_field(
                 "add_factor: this is an impersonation session, and a staff member cannot prove the user's factors",

@@ -26,15 +26,15 @@ use crate::queries::application_stores::StoredIndex;
 use api_keys::ApiKeyIndex;
 use crowded_users::CrowdedUsers;
 use curfew_model::domain::{
-    BrowserHash, CONSOLE_CLIENT_ID, CommandId, LogIndex, Session, SessionEnd, StoredSessionKey,
-    Timestamp,
+    BrowserHash, CONSOLE_CLIENT_ID, CommandId, LogIndex, LoginId, Session, SessionEnd,
+    StoredSessionKey, Timestamp,
 };
 use cutoffs::{ApplicationCutoffs, CutoffSeries};
 use live_sessions::{UserHash, UserIndex};
 use operations::{Label, OperationIndex};
 use parking_lot::Mutex;
 use session_totals::TotalsByApplication;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 /// All indexes. A session is *live* until its record is marked as ended, even if it has already
@@ -61,6 +61,10 @@ pub(crate) struct Indexes {
     /// Live sessions by each of their tags, and by the provider that they are linked to.
     pub(crate) by_label: ChunkedMap<(Label, LogIndex), ()>,
     pub(crate) operations: OperationIndex,
+    /// The logins that have a login field.
+    pub(crate) logins: BTreeMap<LoginId, LogIndex>,
+    /// The sessions of those logins, as `(login, whether the session is live, rev)`.
+    pub(crate) by_login: BTreeSet<(LogIndex, bool, LogIndex)>,
     /// Retired browser IDs, with the index of each logout.
     pub(crate) retired_browsers: BTreeSet<(BrowserHash, LogIndex)>,
     pub(crate) api_keys: ApiKeyIndex,
@@ -128,6 +132,10 @@ fn browser_key(session: &Session) -> Option<PrefixEntry> {
     Some((key_prefix(&browser.0), session.rev))
 }
 
+fn login_key(session: &Session) -> Option<(LogIndex, bool, LogIndex)> {
+    Some((session.login()?.key, session.ended.is_none(), session.rev))
+}
+
 fn tag_keys(session: &Session) -> impl Iterator<Item = (Label, LogIndex)> {
     let tags = session.tags.iter().filter(|_| session.ended.is_none());
     tags.map(|tag| (Label::from_text(tag), session.rev))
@@ -155,6 +163,8 @@ impl Indexes {
         for record in tables.operations.values() {
             indexes.operations.put(record);
         }
+        let logins = tables.logins.values();
+        indexes.logins = logins.map(|login| (login.id, login.key)).collect();
         for outcome in tables.outcomes.values() {
             indexes.index_outcome(outcome)?;
         }
@@ -230,6 +240,7 @@ impl Indexes {
             by_application,
             replaced_tokens,
             browsers,
+            logins,
             mut labels,
         } = entries;
         labels.extend(tables.links.range(..).map(|row| row.label_key()));
@@ -238,6 +249,7 @@ impl Indexes {
             self.by_label.insert(key, ());
         }
         self.by_browser = browsers.into_iter().collect();
+        self.by_login = logins.into_iter().collect();
         self.by_application = by_application;
         self.by_replaced_token = replaced_tokens.into_iter().collect();
         self.records = records;
@@ -496,6 +508,7 @@ impl Indexes {
         self.console_sessions.extend(console_key(session));
         self.by_replaced_token.extend(replaced_token_keys(session));
         self.by_browser.extend(browser_key(session));
+        self.by_login.extend(login_key(session));
         for key in tag_keys(session) {
             self.by_label.insert(key, ());
         }
@@ -524,6 +537,9 @@ impl Indexes {
         }
         if let Some(key) = browser_key(session) {
             self.by_browser.remove(&key);
+        }
+        if let Some(key) = login_key(session) {
+            self.by_login.remove(&key);
         }
         if let Some(rank) = EvictionRank::for_session(session) {
             self.anonymous.remove(rank);
@@ -556,6 +572,7 @@ pub(crate) struct SessionIndexEntries {
     by_application: ApplicationSessions,
     replaced_tokens: Vec<PrefixEntry>,
     browsers: Vec<PrefixEntry>,
+    logins: Vec<(LogIndex, bool, LogIndex)>,
     labels: Vec<(Label, LogIndex)>,
     records: TotalsByApplication,
 }
@@ -591,6 +608,7 @@ impl SessionIndexEntries {
         self.tokens.push((key_prefix(&session.token.0), rev));
         self.replaced_tokens.extend(replaced_token_keys(session));
         self.browsers.extend(browser_key(session));
+        self.logins.extend(login_key(session));
         self.labels.extend(tag_keys(session));
         self.anonymous.extend(EvictionRank::for_session(session));
         self.impersonations.extend(impersonation_key(session));

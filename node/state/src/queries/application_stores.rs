@@ -26,6 +26,8 @@ pub struct StoredCounts {
     pub guessed_names: u64,
     /// Logins that lack some of the tags in their tag fields.
     pub with_missing_tags: u64,
+    /// Logins that have a login field.
+    pub with_login_field: u64,
     /// Values that can't be logins.
     pub data: u64,
     /// Sessions whose value could not be parsed.
@@ -48,6 +50,7 @@ impl StoredCounts {
             guessed: op(self.guessed, other.guessed),
             guessed_names: op(self.guessed_names, other.guessed_names),
             with_missing_tags: op(self.with_missing_tags, other.with_missing_tags),
+            with_login_field: op(self.with_login_field, other.with_login_field),
             data: op(self.data, other.data),
             unreadable: op(self.unreadable, other.unreadable),
             capped_logins: op(self.capped_logins, other.capped_logins),
@@ -83,6 +86,7 @@ impl StoredIndex {
             guessed: session.is_provisional.into(),
             guessed_names: (has_user && metadata.class.kind == ValueKind::GuessedName).into(),
             with_missing_tags: (has_user && metadata.class.has_missing_tags).into(),
+            with_login_field: metadata.login.is_some().into(),
             data: (!has_user && metadata.class.kind == ValueKind::Data).into(),
             unreadable: metadata.is_unreadable.into(),
             capped_logins: (metadata.is_capped && has_user).into(),
@@ -110,6 +114,13 @@ impl State {
     pub fn application_store(&self, application: &str) -> Option<&Arc<ApplicationStore>> {
         let index = self.indexes.stores.get(application)?;
         self.tables.stores.get(*index)
+    }
+
+    /// Returns the audience of the application's stored sessions.
+    pub fn audience(&self, application: &str) -> Option<String> {
+        let own = self.application(application).map(|found| &found.audience);
+        own.or(self.cluster().map(|cluster| &cluster.default_audience))
+            .cloned()
     }
 
     /// Returns the version of the application's field configuration, or 0 if it has none.

@@ -35,6 +35,10 @@ impl State {
         now: Timestamp,
     ) -> Option<LateSave> {
         let under_same_key = self.blocking_tombstone(current, put, now);
+        if let Some(login) = put.login_field().and_then(|field| self.login(field.id)) {
+            let is_revoked = || self.is_field_revoked(login, put, now);
+            return under_same_key.or_else(|| is_revoked().then(|| LateSave::new_key(None)));
+        }
         let under_new_key = if self.drops_only_on_evidence() {
             let is_update = current.is_some_and(|current| current.user_id == put.user_id);
             if is_update || under_same_key.as_ref().is_some_and(|late| late.fails) {
@@ -358,7 +362,7 @@ fn unsaved_reads(tombstone: &Session, now: Timestamp) -> Option<u16> {
 }
 
 /// Whether the application deleted the session or replaced its user.
-pub(super) fn is_logout(end: &SessionEnd) -> bool {
+pub(crate) fn is_logout(end: &SessionEnd) -> bool {
     end.is_deletion() || is_replacement(end)
 }
 

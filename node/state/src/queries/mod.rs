@@ -9,6 +9,7 @@ pub(crate) mod encrypted_values;
 pub(crate) mod exclusions;
 mod export;
 pub(crate) mod late_saves;
+mod logins;
 mod old_late_saves;
 pub(crate) mod operations;
 mod overlaps;

@@ -85,6 +85,8 @@ impl State {
     /// Whether the selection matches this session, regardless of its status.
     pub fn selects(&self, selection: &Selection, session: &Session) -> bool {
         selection.except_session_id != Some(session.id)
+            && (session.login())
+                .is_none_or(|login| self.excepted_login(selection) != Some(login.key))
             && self.matches_candidate(selection, self.candidate(session))
     }
 
@@ -105,12 +107,12 @@ impl State {
             tags: &session.tags,
             provider: self.link(session.rev).map(|link| link.client),
             application: &session.client_id,
-            started_at: Some(session.started_at),
+            started_at: Some(session.logged_in_at()),
         }
     }
 
     /// Ignores the selection's exception.
-    pub(super) fn matches_candidate(
+    pub(crate) fn matches_candidate(
         &self,
         selection: &Selection,
         candidate: Candidate<'_>,
@@ -134,6 +136,7 @@ impl State {
         let fits = selection.reach == Reach::All
             && selection.application.is_none()
             && selection.issued_before.is_none()
+            && self.excepted_login(selection).is_none()
             && (!self.has_applications() || count() <= page_size(LISTED_SESSIONS_MAX) as u64);
         fits.then_some(user)
     }
@@ -227,6 +230,23 @@ impl State {
     /// Returns an operation that no request can overlap anymore.
     pub(crate) fn prunable_operation(&self, now: Timestamp) -> Option<LogIndex> {
         let (index, finished_at) = self.oldest_finished_operation()?;
-        (now.ms_since(finished_at) > REQUEST_DURATION_MAX_MS || finished_at > now).then_some(index)
+        let retention_ms = match self.tables.logins.len() {
+            0 => REQUEST_DURATION_MAX_MS,
+            _ => self.login_retention_ms(),
+        };
+        (now.ms_since(finished_at) > retention_ms || finished_at > now).then_some(index)
+    }
+
+    /// Returns the retained operations that began at the index `from` or later and match the login.
+    pub(crate) fn operations_on<'a>(
+        &'a self,
+        login: Candidate<'a>,
+        from: LogIndex,
+    ) -> impl Iterator<Item = &'a Arc<OperationRecord>> {
+        let retained = &self.indexes.operations.retained;
+        (login.labels())
+            .flat_map(move |label| retained.range(label.keys_from(from)).rev().take(SCAN_MAX))
+            .filter_map(|(_, index)| self.operation(*index))
+            .filter(move |record| self.matches_candidate(&record.selection, login))
     }
 }

@@ -5,8 +5,8 @@
 //! newest operation's age, from which the caller works out the [`RequestGuard`] of the next attempt.
 
 use super::operations::{Candidate, SCAN_MAX};
-use crate::State;
 use crate::rows::OperationRecord;
+use crate::{REQUEST_DURATION_MAX_MS, State};
 use curfew_model::command::{Action, Overlap, Rejection, RequestGuard, SessionChange};
 use curfew_model::domain::{SessionId, Timestamp};
 use std::collections::BTreeMap;
@@ -55,12 +55,19 @@ impl State {
         let Some((request, cluster)) = request.zip(self.cluster()) else {
             return Ok(Vec::new());
         };
+        // Logins with a login field make the state retain operations for longer.
+        let is_history = |record: &OperationRecord| {
+            self.tables.logins.len() > 0
+                && self.indexes.operations.unfinished.is_empty()
+                && (record.finished)
+                    .is_some_and(|(_, at)| now.ms_since(at) > REQUEST_DURATION_MAX_MS)
+        };
         let mut found = BTreeMap::new();
         for label in result.labels() {
             let keys = label.keys_from(request.after.saturating_add(1));
             let records = (self.indexes.operations.retained.range(keys).rev())
                 .filter_map(|(_, index)| self.operation(*index))
-                .take_while(|record| Some(record.at) >= request.started_at);
+                .take_while(|record| Some(record.at) >= request.started_at && !is_history(record));
             for (scanned, record) in records.enumerate() {
                 if scanned == SCAN_MAX {
                     // There are too many to compare, so assume that this one is a matching revocation.

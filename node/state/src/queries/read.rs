@@ -443,12 +443,13 @@ impl State {
 
     /// Counts the sessions that `selector` would revoke at `now`.
     pub fn count_revocable(&self, selector: &Selector, now: Timestamp) -> u64 {
+        let count_keys = |session: Option<Arc<Session>>| {
+            self.count_active(session.iter().flat_map(|key| self.live_keys(key)), now)
+        };
         match selector {
-            Selector::SessionId(id) => self.count_if_active(self.session(id), now),
-            Selector::Version(session) => {
-                self.count_if_active(self.session(&session.session_id), now)
-            }
-            Selector::Token(token) => self.count_if_active(self.session_to_revoke(token), now),
+            Selector::SessionId(id) => count_keys(self.session(id)),
+            Selector::Version(session) => count_keys(self.session(&session.session_id)),
+            Selector::Token(token) => count_keys(self.session_to_revoke(token)),
             Selector::Application(name) => self.count_active_for_application(name, now),
             Selector::IssuedBefore(time) => {
                 self.count_active_below(self.first_rev_since(*time), now)

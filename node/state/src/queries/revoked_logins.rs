@@ -4,7 +4,7 @@
 //! arrives after that, the retained operations show that it covers the new key.
 
 use super::late_saves::{LateSave, is_logout, key_record};
-use super::operations::{Candidate, SCAN_MAX};
+use super::operations::Candidate;
 use crate::rows::OperationRecord;
 use crate::{REQUEST_DURATION_MAX_MS, State};
 use curfew_model::command::{Action, LISTED_SESSIONS_MAX, PutCondition, StoreSession};
@@ -41,7 +41,7 @@ impl State {
             self.candidate(session),
             session.rev.max(session.changed_at) + 1,
         ))
-        .filter(|record| record.selection.except_session_id != Some(session.id))
+        .filter(|record| !record.leaves_out(session))
         .filter(|record| record.finished.is_none_or(|(index, _)| index >= ended_at))
         .map(|record| record.at)
         .max()
@@ -53,17 +53,13 @@ impl State {
     }
 
     /// Returns the retained revocations that began at the index `from` or later and match the login.
-    fn revocations_of<'a>(
+    pub(super) fn revocations_of<'a>(
         &'a self,
         login: Candidate<'a>,
         from: LogIndex,
     ) -> impl Iterator<Item = &'a Arc<OperationRecord>> {
-        let retained = &self.indexes.operations.retained;
-        (login.labels())
-            .flat_map(move |label| retained.range(label.keys_from(from)).rev().take(SCAN_MAX))
-            .filter_map(|(_, index)| self.operation(*index))
+        (self.operations_on(login, from))
             .filter(|record| matches!(record.action, Action::Revoke(_)))
-            .filter(move |record| self.matches_candidate(&record.selection, login))
     }
 
     /// Whether deleting this key may be the first step of moving a revoked login. `last_read` is the

@@ -21,6 +21,7 @@ pub use sessions::{OperationRecord, OperationTotals, SessionData};
 
 use super::early_expiry::EarlyExpiry;
 use super::load::LoadError;
+use super::logins::Login;
 use super::non_session::NonSessionValue;
 use super::outbox::OutboxEntry;
 use super::proposers::ProposerWindow;
@@ -78,6 +79,7 @@ pub(crate) struct StateTables {
     pub(crate) owners: Table<DeclarationOwner>,
     pub(crate) operations: Table<OperationRecord>,
     pub(crate) configuration_version: Table<ConfigurationVersion>,
+    pub(crate) logins: Table<Login>,
 }
 
 impl StateTables {
@@ -126,6 +128,7 @@ impl StateTables {
             .chain(self.owners.rows())
             .chain(self.configuration_version.rows())
             .chain(self.operations.rows())
+            .chain(self.logins.rows())
     }
 
     /// Hashes every row. This is necessary when the cluster ID, which seeds the digest, changes.
@@ -198,6 +201,7 @@ impl StateTables {
             DeclarationOwner::TAG => self.owners.load(key, value),
             OperationRecord::TAG => self.operations.load(key, value),
             ConfigurationVersion::TAG => self.configuration_version.load(key, value),
+            Login::TAG => self.logins.load(key, value),
             unknown => Err(LoadError::UnknownTag(unknown)),
         }
     }

@@ -233,7 +233,7 @@ mod tests {
 }
 
 // Key space 44: operations, keyed by log index. Updated by each batch, and removed five minutes after
-// the last one.
+// the last one, or once late saves are no longer blocked if any login has a login field.
 
 /// An operation and its progress. It is retained so that requests in flight can't overtake it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -251,6 +251,16 @@ pub struct OperationRecord {
     #[serde(with = "Since::<27>")]
     pub finished: Option<(LogIndex, Timestamp)>,
     pub totals: OperationTotals,
+    /// The login of the session that the selection leaves out, if that has a login field.
+    #[serde(with = "Since::<28>")]
+    pub(crate) except_login: Option<LogIndex>,
+}
+
+impl OperationRecord {
+    pub(crate) fn leaves_out(&self, session: &Session) -> bool {
+        self.selection.except_session_id == Some(session.id)
+            || (session.login()).is_some_and(|login| self.except_login == Some(login.key))
+    }
 }
 
 /// The sessions that an operation has handled.

@@ -153,6 +153,7 @@ fn build_command(env: &TestEnv, n: u8, kind: u8, seed: u8) -> Command {
         20..=22 => Command::Reread(Reread {
             reindex: env.state.reindex().map_or(0, |reindex| reindex.index),
             sessions: vec![ReindexedSession {
+                details: None,
                 class: Default::default(),
                 is_provisional: false,
                 is_record: false,

@@ -170,6 +170,7 @@ fn reindex_applies_logout_to_login_that_predates_provider() {
     env.run(Command::Reread(Reread {
         reindex: env.state.reindex().unwrap().index,
         sessions: vec![ReindexedSession {
+            details: None,
             class: Default::default(),
             is_provisional: false,
             is_record: false,

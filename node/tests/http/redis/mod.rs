@@ -8,6 +8,7 @@ mod hashes;
 mod keyspace;
 mod late_saves;
 mod limits;
+mod login_field;
 mod non_session;
 mod scripts;
 mod stored_sessions;

@@ -611,6 +611,7 @@ impl Generator<'_> {
             .stored_sessions()
             .filter(|session| self.state.pending_reindex(session.rev).is_some());
         let sessions = pending.take(2).map(|session| ReindexedSession {
+            details: None,
             class: Default::default(),
             is_provisional: false,
             is_record: session.user_id.is_none() && self.one_in_at_27(4),

@@ -160,19 +160,33 @@ fn read_map<'a>(
     group: GroupId,
     read_name: impl Fn(&mut GobStream<'a>) -> Option<Value<'a>>,
 ) -> Option<()> {
+    let mut lists = SCS_VALUES + 1..;
     for _ in 0..read_uint(&mut stream.reader)? {
         let name = read_name(stream)?;
-        let value = read_interface(stream)?;
+        let value = match read_interface_content(stream)? {
+            Some((type_name, _, content)) if type_name.starts_with(b"[]") => {
+                read_slice(type_name, content, fields, lists.next()?).unwrap_or(Value::Other)
+            }
+            content => read_scalar(content)?,
+        };
         fields.count_element()?;
         fields.record(group, name, value);
     }
     Some(())
 }
 
-/// Reads an interface value: its type name, type definitions, type ID, and content.
+/// The type name, type ID, and content of an interface value, or `None` for `nil`.
+type Content<'a> = Option<(&'a [u8], i64, Reader<'a>)>;
+
 fn read_interface<'a>(stream: &mut GobStream<'a>) -> Option<Value<'a>> {
-    if read_bytes(&mut stream.reader)?.is_empty() {
-        return Some(Value::Null);
+    read_scalar(read_interface_content(stream)?)
+}
+
+/// Reads an interface value: its type name, type definitions, type ID, and content.
+fn read_interface_content<'a>(stream: &mut GobStream<'a>) -> Option<Content<'a>> {
+    let type_name = read_bytes(&mut stream.reader)?;
+    if type_name.is_empty() {
+        return Some(None);
     }
     let mut type_id = read_int(&mut stream.reader)?;
     while type_id < 0 {
@@ -180,20 +194,50 @@ fn read_interface<'a>(stream: &mut GobStream<'a>) -> Option<Value<'a>> {
         stream.next_message()?;
         type_id = read_int(&mut stream.reader)?;
     }
-    let mut content = Reader::new(read_bytes(&mut stream.reader)?);
-    let value = match type_id {
-        INT | UINT | STRING => {
+    let content = Reader::new(read_bytes(&mut stream.reader)?);
+    Some(Some((type_name, type_id, content)))
+}
+
+fn read_scalar(content: Content<'_>) -> Option<Value<'_>> {
+    match content {
+        None => Some(Value::Null),
+        Some((_, type_id @ (INT | UINT | STRING), mut content)) => {
             content.expect(&[0])?;
-            match type_id {
-                INT => Value::Integer(read_int(&mut content)?),
-                UINT => Value::Unsigned(read_uint(&mut content)?),
-                _ => Value::Text(read_bytes(&mut content)?),
-            }
+            read_basic(type_id, &mut content).filter(|_| content.is_empty())
         }
-        BOOL if content.rest() == [0, 0] => return Some(Value::Null),
-        _ => return Some(Value::Other),
+        Some((_, BOOL, content)) if content.rest() == [0, 0] => Some(Value::Null),
+        Some(_) => Some(Value::Other),
+    }
+}
+
+/// Reads a slice of strings or integers into the group `list`.
+fn read_slice<'a>(
+    type_name: &[u8],
+    mut content: Reader<'a>,
+    fields: &mut Fields<'a, '_>,
+    list: GroupId,
+) -> Option<Value<'a>> {
+    let type_id = match type_name {
+        b"[]string" => STRING,
+        b"[]int" | b"[]int32" | b"[]int64" => INT,
+        b"[]uint" | b"[]uint32" | b"[]uint64" => UINT,
+        _ => return None,
     };
-    content.is_empty().then_some(value)
+    content.expect(&[0])?;
+    for index in 0..read_uint(&mut content)? {
+        fields.count_element()?;
+        let item = read_basic(type_id, &mut content)?;
+        fields.record(list, Value::Unsigned(index), item);
+    }
+    Some(Value::Group(list))
+}
+
+fn read_basic<'a>(type_id: i64, reader: &mut Reader<'a>) -> Option<Value<'a>> {
+    Some(match type_id {
+        INT => Value::Integer(read_int(reader)?),
+        UINT => Value::Unsigned(read_uint(reader)?),
+        _ => Value::Text(read_bytes(reader)?),
+    })
 }
 
 fn read_bytes<'a>(reader: &mut Reader<'a>) -> Option<&'a [u8]> {

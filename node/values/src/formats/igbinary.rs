@@ -36,9 +36,8 @@ fn read_element<'a>(
         kind = reader.byte()?;
     }
     let value = match kind {
-        0x00 | 0x04 => Value::Null,
-        // True.
-        0x05 => Value::Other,
+        0x00 => Value::Null,
+        0x04 | 0x05 => tree.scan().boolean(kind == 0x05),
         // References to earlier arrays and objects.
         0x01..=0x03 => skip(reader.take(1 << (kind - 0x01)))?,
         0x22..=0x24 => skip(reader.take(1 << (kind - 0x22)))?,
@@ -46,7 +45,7 @@ fn read_element<'a>(
         0x20 => Value::Unsigned(reader.read_uint_be(8)?),
         0x07 | 0x09 | 0x0b => negate(reader.read_uint_be(1 << ((kind - 0x07) / 2))?)?,
         0x21 => negate(reader.read_uint_be(8)?)?,
-        0x0c => skip(reader.take(8))?,
+        0x0c => tree.scan().float_from_bytes(reader.take(8)?),
         0x0d => Value::Text(b""),
         0x0e..=0x10 => Value::Text(read_string_ref(reader, strings, kind - 0x0e)?),
         0x11..=0x13 => Value::Text(read_string(reader, strings, kind - 0x11)?),

@@ -6,7 +6,7 @@ use crate::reader::Reader;
 use crate::scan::Scan;
 use crate::tree::{GroupKind, Tree};
 
-const LITERALS: &[&str] = &["true", "NaN", "Infinity", "-Infinity"];
+const LITERALS: &[&str] = &["NaN", "Infinity", "-Infinity"];
 
 pub(crate) fn read<'a, 'n>(value: &'a [u8], scan: &'n Scan<'n>) -> Option<Fields<'a, 'n>> {
     read_with_root(value, scan).map(|(_, fields)| fields)
@@ -37,7 +37,7 @@ fn read_element<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Option<
             return Some(false);
         }
         _ => {
-            tree.add(read_literal(reader)?)?;
+            tree.add(read_literal(reader, tree.scan())?)?;
             return Some(false);
         }
     };
@@ -109,21 +109,20 @@ fn read_string<'a>(reader: &mut Reader<'a>) -> Option<Value<'a>> {
     })
 }
 
-fn read_literal<'a>(reader: &mut Reader<'a>) -> Option<Value<'a>> {
+fn read_literal<'a>(reader: &mut Reader<'a>, scan: &Scan) -> Option<Value<'a>> {
     let is_literal_byte =
         |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'+' | b'.');
     let rest = reader.rest();
     let length = rest.iter().position(|byte| !is_literal_byte(byte));
     let literal = reader.take(length.unwrap_or(rest.len()))?;
     let digits = literal.strip_prefix(b"-").unwrap_or(literal);
-    if is_integer(digits) {
-        return Some(Value::from_digits(literal));
-    }
-    if matches!(literal, b"null" | b"false") {
-        return Some(Value::Null);
-    }
-    let literal = str::from_utf8(literal).ok()?;
-    (LITERALS.contains(&literal) || is_float(digits)).then_some(Value::Other)
+    Some(match str::from_utf8(literal).ok()? {
+        _ if is_integer(digits) => scan.integer(literal),
+        "null" => Value::Null,
+        text @ ("true" | "false") => scan.boolean(text == "true"),
+        text if LITERALS.contains(&text) || is_float(digits) => scan.float_from_text(literal),
+        _ => return None,
+    })
 }
 
 fn is_integer(digits: &[u8]) -> bool {

@@ -68,8 +68,8 @@ impl<'a> MarshalParser<'a, '_> {
             kind = self.reader.byte()?;
         }
         let value = match kind {
-            b'0' | b'F' => Value::Null,
-            b'T' => Value::Other,
+            b'0' => Value::Null,
+            b'F' | b'T' => self.tree.scan().boolean(kind == b'T'),
             b'i' => Value::Integer(self.read_int()?),
             b':' => Value::Text(self.read_new_symbol()?),
             b';' => Value::Text(self.read_symbol_ref()?),
@@ -79,7 +79,11 @@ impl<'a> MarshalParser<'a, '_> {
                 self.objects.push(Some(text));
                 Value::Text(text)
             }
-            b'f' | b'c' | b'm' | b'M' => {
+            b'f' => {
+                self.objects.push(None);
+                self.tree.scan().float_from_text(self.read_bytes()?)
+            }
+            b'c' | b'm' | b'M' => {
                 self.objects.push(None);
                 self.read_bytes()?;
                 Value::Other

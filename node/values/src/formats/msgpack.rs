@@ -39,9 +39,8 @@ fn read_element<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Option<
         byte @ 0x80..=0x8f => return open_group(tree, map_kind(reader), u64::from(byte & 0xf)),
         byte @ 0x90..=0x9f => return open_group(tree, GroupKind::List, u64::from(byte & 0xf)),
         byte @ 0xa0..=0xbf => Value::Text(reader.take(usize::from(byte & 0x1f))?),
-        0xc0 | 0xc2 => Value::Null,
-        // True.
-        0xc3 => Value::Other,
+        0xc0 => Value::Null,
+        byte @ (0xc2 | 0xc3) => tree.scan().boolean(byte == 0xc3),
         byte @ 0xc4..=0xc6 => Value::Bytes(reader.take_prefixed(1 << (byte - 0xc4))?),
         // An extension: length, type, and data.
         byte @ 0xc7..=0xc9 => {
@@ -49,8 +48,11 @@ fn read_element<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Option<
             reader.byte()?;
             skip(reader.take(usize::try_from(length).ok()?))?
         }
-        0xca => skip(reader.take(4))?,
-        0xcb => skip(reader.take(8))?,
+        0xca => {
+            let bytes = *reader.take(4)?.first_chunk()?;
+            tree.scan().float(|| Some(f32::from_be_bytes(bytes).into()))
+        }
+        0xcb => tree.scan().float_from_bytes(reader.take(8)?),
         byte @ 0xcc..=0xcf => Value::Unsigned(reader.read_uint_be(1 << (byte - 0xcc))?),
         byte @ 0xd0..=0xd3 => {
             let length = 1 << (byte - 0xd0);

@@ -145,11 +145,17 @@ fn read_element<'a>(reader: &mut Reader<'a>, tree: &mut Tree<'a, '_>) -> Option<
         return tree.add(Value::Null);
     }
     reader.expect(b":")?;
+    let scan = tree.scan();
     match kind {
-        b'i' => tree.add(Value::Text(validate_integer(reader.take_until(b';')?)?)),
-        b'b' if reader.expect(b"0;").is_some() => tree.add(Value::Null),
-        // True, a float, or a back reference.
-        b'b' | b'd' | b'r' | b'R' => {
+        b'i' => {
+            let digits = validate_integer(reader.take_until(b';')?)?;
+            let number = scan.is_exact.then(|| scan.integer(digits));
+            tree.add(number.unwrap_or(Value::Text(digits)))
+        }
+        b'b' => tree.add(scan.boolean(reader.take_until(b';')? != b"0")),
+        b'd' => tree.add(scan.float_from_text(reader.take_until(b';')?)),
+        // A back reference.
+        b'r' | b'R' => {
             reader.take_until(b';')?;
             tree.add(Value::Other)
         }

@@ -3,7 +3,7 @@
 //! A pickle is a program for a stack machine. This module runs it without constructing any objects:
 //! the stack holds only strings, numbers, and the IDs of dictionaries and objects.
 
-use crate::fields::{Fields, GroupId, ROOT, Value};
+use crate::fields::{Fields, Shape, Value};
 use crate::reader::{Reader, sign_extend};
 use crate::scan::Scan;
 
@@ -17,8 +17,7 @@ pub(super) fn read<'a, 'n>(
         fields: Fields::new(scan),
         stack: Vec::new(),
         memo: Vec::new(),
-        next_id: ROOT,
-        next_index: 0,
+        lengths: Vec::new(),
     };
     while machine.step()? {}
     let root = machine.pop()?;
@@ -31,9 +30,8 @@ struct PickleMachine<'a, 'n> {
     /// `None` represents pickle's `MARK`.
     stack: Vec<Option<Value<'a>>>,
     memo: Vec<Value<'a>>,
-    next_id: GroupId,
-    /// Numbers the items of all lists and sets.
-    next_index: i64,
+    /// The number of items that were appended to each group.
+    lengths: Vec<u32>,
 }
 
 impl<'a> PickleMachine<'a, '_> {
@@ -41,16 +39,8 @@ impl<'a> PickleMachine<'a, '_> {
     fn step(&mut self) -> Option<bool> {
         self.fields.count_element()?;
         let opcode = self.reader.byte()?;
-        let keeps_lists = self.fields.scan().keeps_lists;
+        let scan = self.fields.scan();
         match opcode {
-            b']' | 0x8f if keeps_lists => self.push_group(),
-            b'l' if keeps_lists && self.stack.pop_if(|top| top.is_none()).is_some() => {
-                self.push_group();
-            }
-            b'a' if keeps_lists => self.append_from(self.stack.len().checked_sub(1)?)?,
-            b'e' | 0x90 if keeps_lists => {
-                self.append_from(self.stack.iter().rposition(Option::is_none)?)?;
-            }
             b'.' => return Some(false),
             // Skip the protocol version and frame length.
             0x80 => self.skip(1)?,
@@ -58,22 +48,27 @@ impl<'a> PickleMachine<'a, '_> {
             b'(' => self.stack.push(None),
             b'0' => self.stack.pop().map(|_| ())?,
             b'1' => self.drop_to_mark()?,
-            b'a' | b'b' => self.drop_values(1).and_then(|()| self.mark_nonempty())?,
-            b'e' | 0x90 => self.drop_to_mark().and_then(|()| self.mark_nonempty())?,
+            b'a' => self.append_from(self.stack.len().checked_sub(1)?)?,
+            b'e' | 0x90 => self.append_from(self.last_mark()?)?,
+            // Set an object's state, which is not tracked.
+            b'b' => {
+                self.pop()?;
+                self.set_item(self.top()?, Value::Other, Value::Other);
+            }
             b'2' => self.push(self.top()?),
-            // None, False, and an empty list, tuple or set.
-            b'N' | 0x89 | b']' | b')' | 0x8f => self.push(Value::Null),
-            // True.
-            0x88 => self.push(Value::Other),
-            b'}' => self.push_group(),
+            b'N' => self.push(Value::Null),
+            0x88 | 0x89 => self.push(scan.boolean(opcode == 0x88)),
+            // An empty list, tuple, or set.
+            b']' | b')' | 0x8f => self.build_list(self.stack.len()),
+            b'}' => self.push_group(Shape::Map),
             // Python starts with an empty dictionary, and sets the fields afterwards.
             b'd' => {
                 self.stack.pop_if(|top| top.is_none())?;
-                self.push_group();
+                self.push_group(Shape::Map);
             }
             b'F' | b'I' | b'L' | b'S' | b'V' => {
                 let line = self.reader.take_until(b'\n')?;
-                self.push(parse_line(opcode, line));
+                self.push(parse_line(opcode, line, scan));
             }
             b'K' | b'M' => {
                 let length = if opcode == b'K' { 1 } else { 2 };
@@ -93,17 +88,23 @@ impl<'a> PickleMachine<'a, '_> {
             b'X' | b'T' => self.push_text(4)?,
             0x8c | b'U' => self.push_text(1)?,
             0x8d => self.push_text(8)?,
-            b'G' => self.push_opaque(8)?,
+            b'G' => {
+                let bytes = self.reader.take(8)?;
+                self.push(scan.float_from_bytes(bytes));
+            }
             b'C' => self.push_bytes(1)?,
             b'B' => self.push_bytes(4)?,
             0x8e | 0x96 => self.push_bytes(8)?,
             // Build a list, tuple, or set from the values above the mark.
-            b'l' | b't' | 0x91 => {
-                let is_empty = self.top().is_none();
-                self.drop_to_mark()?;
-                self.push(if is_empty { Value::Null } else { Value::Other });
+            b'l' | b't' | 0x91 => self.build_list(self.last_mark()?),
+            0x85..=0x87 => {
+                let start = self.stack.len().checked_sub(usize::from(opcode - 0x84))?;
+                self.stack[start..]
+                    .iter()
+                    .all(Option::is_some)
+                    .then_some(())?;
+                self.build_list(start);
             }
-            0x85..=0x87 => self.collapse(usize::from(opcode - 0x84))?,
             b's' => {
                 let value = self.pop()?;
                 let name = self.pop()?;
@@ -121,7 +122,7 @@ impl<'a> PickleMachine<'a, '_> {
             // such as Authlib's user.
             b'R' | 0x81 | 0x92 => {
                 self.drop_values(if opcode == 0x92 { 3 } else { 2 })?;
-                self.push_group();
+                self.push_group(Shape::Object);
             }
             0x94 => self.memo.push(self.top()?),
             b'p' | b'q' | b'r' => self.memo_put(opcode)?,
@@ -135,9 +136,15 @@ impl<'a> PickleMachine<'a, '_> {
         self.stack.push(Some(value));
     }
 
-    fn push_group(&mut self) {
-        self.push(Value::Group(self.next_id));
-        self.next_id += 1;
+    fn push_group(&mut self, shape: Shape) {
+        let id = self.lengths.len();
+        self.lengths.push(0);
+        self.fields.set_shape(id, shape);
+        self.push(Value::Group(id));
+    }
+
+    fn last_mark(&self) -> Option<usize> {
+        self.stack.iter().rposition(Option::is_none)
     }
 
     /// Returns `None` if the stack is empty or has a mark on top.
@@ -168,22 +175,38 @@ impl<'a> PickleMachine<'a, '_> {
         Some(())
     }
 
-    /// Marks the top list, set, or object as nonempty without tracking its content.
-    fn mark_nonempty(&mut self) -> Option<()> {
-        match self.top()? {
-            Value::Null => self.collapse(1)?,
-            object => self.set_item(object, Value::Other, Value::Other),
+    /// Replaces the values from `start` up with a list of them. The first group must be the session,
+    /// so a list that precedes it is opaque.
+    fn build_list(&mut self, start: usize) {
+        let items = self.stack.split_off(start);
+        if self.lengths.is_empty() {
+            self.push(Value::Null);
+        } else {
+            self.push_group(Shape::List);
         }
-        Some(())
+        self.append(items);
     }
 
     /// Moves the values from `start` up into the list or set below them.
     fn append_from(&mut self, start: usize) -> Option<()> {
-        for item in self.stack.split_off(start).into_iter().flatten() {
-            self.next_index += 1;
-            self.set_item(self.top()?, Value::Integer(self.next_index), item);
-        }
+        let items = self.stack.split_off(start);
+        self.top()?;
+        self.append(items);
         Some(())
+    }
+
+    fn append(&mut self, items: Vec<Option<Value<'a>>>) {
+        for item in items.into_iter().flatten() {
+            match self.stack.last_mut() {
+                Some(Some(Value::Group(id))) => {
+                    let index = Value::Unsigned(self.lengths[*id].into());
+                    self.lengths[*id] += 1;
+                    self.fields.record(*id, index, item);
+                }
+                Some(top @ Some(Value::Null)) => *top = Some(Value::Other),
+                _ => {}
+            }
+        }
     }
 
     fn set_item(&mut self, dictionary: Value<'a>, name: Value<'a>, value: Value<'a>) {
@@ -194,7 +217,7 @@ impl<'a> PickleMachine<'a, '_> {
 
     /// Inserts the key-value pairs above the mark into the dictionary below it.
     fn set_items(&mut self) -> Option<()> {
-        let mark = self.stack.iter().rposition(Option::is_none)?;
+        let mark = self.last_mark()?;
         let dictionary = (*self.stack.get(mark.checked_sub(1)?)?)?;
         let mut index = mark + 1;
         while let Some(name) = self.stack.get(index) {
@@ -273,13 +296,12 @@ impl<'a> PickleMachine<'a, '_> {
 }
 
 /// Parses a protocol 0 number or string, each of which is written as one line.
-fn parse_line(opcode: u8, line: &[u8]) -> Value<'_> {
+fn parse_line<'a>(opcode: u8, line: &'a [u8], scan: &Scan) -> Value<'a> {
     let is_plain = line.is_ascii() && !line.contains(&b'\\');
     match (opcode, line) {
-        // False and true.
-        (b'I', b"00") => Value::Null,
-        (b'I', b"01") => Value::Other,
-        (b'I', digits) | (b'L', [digits @ .., b'L']) => Value::from_digits(digits),
+        (b'I', b"00" | b"01") => scan.boolean(line == b"01"),
+        (b'F', digits) => scan.float_from_text(digits),
+        (b'I', digits) | (b'L', [digits @ .., b'L']) => scan.integer(digits),
         (b'S', [b'\'', text @ .., b'\'']) | (b'V', text) if is_plain => Value::Text(text),
         (b'V', text) => Value::EscapedPickle(text),
         _ => Value::Other,

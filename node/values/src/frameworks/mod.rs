@@ -22,6 +22,7 @@ use lookup::Lookup;
 pub(crate) use php::is_firewall;
 pub(crate) use user_id::parse_user_id;
 
+use crate::copies::{BETTER_AUTH_EMPTY_SESSION, django_empty_session};
 use crate::field_names::is_index;
 use crate::fields::{Fields, GroupId, ROOT, Value};
 use crate::formats::Format;
@@ -66,7 +67,23 @@ pub(crate) fn inspect(format: Format, mut fields: Fields) -> Inspection {
         is_remembered,
         saves_once_per_read: framework == Framework::Flask,
         is_session_format: is_session_format(framework, format, &fields),
+        actor: find_actor(framework, &fields),
+        may_have_login_field: fields.may_have_login_field,
+        empty_session: match framework {
+            Framework::BetterAuth => Some(BETTER_AUTH_EMPTY_SESSION),
+            _ => django_empty_session(fields.scan().key, format),
+        },
     }
+}
+
+/// Finds the staff member of django-hijack, or of Better Auth's admin plugin.
+fn find_actor(framework: Framework, fields: &Fields) -> Option<String> {
+    let (group, name) = match framework {
+        Framework::Django => ("hijack_history", "0"),
+        Framework::BetterAuth => ("session", "impersonatedBy"),
+        _ => return None,
+    };
+    parse_user_id(fields.get(fields.group(fields.top(), group)?, name)?)
 }
 
 /// Some frameworks are detected by a serializer that caches use too, so they need one of their fields.
@@ -125,8 +142,13 @@ fn read_lines(fields: &Fields, value: Value) -> Lookup {
 
 /// Returns the group where the framework stores application data.
 pub(crate) fn application_data(format: Format, fields: &mut Fields) -> GroupId {
-    let (_, roots) = enter_session(format, fields);
+    let roots = session_roots(format, fields);
     roots.last().copied().unwrap_or(fields.top())
+}
+
+/// Returns the maps where a field path can start, outermost first.
+pub(crate) fn session_roots(format: Format, fields: &mut Fields) -> Vec<GroupId> {
+    enter_session(format, fields).1
 }
 
 /// Steps into the session if its store wrapped it in an outer object. Returns the framework and the

@@ -6,6 +6,7 @@ mod evasion;
 mod guesses;
 mod injection;
 mod key_patterns;
+mod login_field;
 mod malformed;
 mod nested;
 mod parse_status;

@@ -26,6 +26,7 @@ use curfew_service::sessions::authenticate::{
     AuthenticateParams, Authentication, read_session_data,
 };
 use curfew_service::sessions::browser::BrowserId;
+use curfew_service::sessions::fields;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -274,7 +275,7 @@ fn consistency(body: &AuthenticateRequest) -> ReadConsistency {
 }
 
 fn validate_request(body: AuthenticateRequest) -> Result<AuthenticateParams, Problem> {
-    let extend_ms = validation::validate_lifetime("extend_seconds", body.extend_seconds, None)?;
+    let extend_ms = fields::validate_lifetime("extend_seconds", body.extend_seconds, None)?;
     let step_up = step_up(&body);
     if body.touch == Some(false) && (extend_ms.is_some() || step_up != StepUp::default()) {
         return Err(Problem::invalid_field(

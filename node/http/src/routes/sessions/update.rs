@@ -4,7 +4,6 @@
 use super::change_receipt::ChangeReceipt;
 use super::operations::{request_guard, validate_limits};
 use super::response::SessionResponse;
-use super::validation::{self, FactorRequest};
 use crate::format::etag;
 use crate::request::call::{Call, HandlerResult, set_log_subject};
 use crate::request::confirm::ConfirmLevel;
@@ -15,7 +14,7 @@ use curfew_crypto::tokens::{VerifiedJwt, hash_session_secret};
 use curfew_model::domain::{SessionId, TAGS_MAX, Timestamp};
 use curfew_service::error::Problem;
 use curfew_service::lookup::{self, SessionWithStatus};
-use curfew_service::sessions::fields::validate_tags;
+use curfew_service::sessions::fields::{FactorRequest, validate_factor, validate_tags};
 use curfew_service::sessions::update::{ObjectUpdate, SessionUpdate};
 use curfew_service::sessions::versions::ExpectedVersions;
 use curfew_service::write::AppliedWrite;
@@ -217,7 +216,7 @@ fn validate_change(
         ));
     }
     let add_factor = add_factor
-        .map(|factor| validation::validate_factor("add_factor", factor, now))
+        .map(|factor| validate_factor("add_factor", factor, now))
         .transpose()?;
     Ok(SessionUpdate {
         expected,

@@ -3,29 +3,24 @@
 use super::data_encoding;
 use super::impersonation::ActorRequest;
 use curfew_crypto::tokens::RefreshToken;
-use curfew_model::domain::{
-    Acr, Factor, METHOD_MAX_CHARS, Policy, TAGS_MAX, Timestamp, TokenHash, check_user_id,
-    is_valid_method,
-};
+use curfew_model::domain::{Acr, Factor, Policy, TAGS_MAX, Timestamp, TokenHash, check_user_id};
 use curfew_service::credential::SessionCredential;
 use curfew_service::custom_token::{
     CUSTOM_TOKEN_CHARS_MAX, CUSTOM_TOKEN_CHARS_MIN, hash_custom_token,
 };
 use curfew_service::error::{Kind, Problem};
-use curfew_service::json::{self, DateTime, JsonObject};
+use curfew_service::json::{self, JsonObject};
 use curfew_service::sessions::browser::BrowserId;
 use curfew_service::sessions::fields::{
-    policy_cap_error, validate_attributes, validate_claims, validate_tags,
+    FactorRequest, validate_attributes, validate_claims, validate_factors, validate_lifetime,
+    validate_tags,
 };
 use curfew_service::sessions::selector::not_null;
 use curfew_service::sessions::start::NewSession;
-use curfew_state::FACTORS_MAX;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// How far in the future a factor's timestamp may be, to allow for application clock skew.
-const FACTOR_SKEW_MAX_MS: u64 = 60_000;
 /// Maximum number of audiences per session.
 const AUDIENCE_MAX: usize = 16;
 const AUDIENCE_ENTRY_MAX_BYTES: usize = 255;
@@ -48,13 +43,7 @@ pub(crate) fn validate_create_request(
     if let Some(Err(error)) = request.user_id.as_deref().map(check_user_id) {
         return Err(Problem::new(Kind::UserIdInvalid, error.to_string()));
     }
-    let factors = request.factors.unwrap_or_default();
-    json::check_count("factors", factors.len(), FACTORS_MAX)?;
-    let factors = factors
-        .into_iter()
-        .enumerate()
-        .map(|(i, entry)| validate_factor(&format!("factors[{i}]"), entry, now))
-        .collect::<Result<Vec<_>, _>>()?;
+    let factors = validate_factors(request.factors.unwrap_or_default(), now)?;
     if let Some(actor) = &request.actor {
         actor.validate(request.user_id.is_some(), !factors.is_empty())?;
     }
@@ -361,17 +350,6 @@ fn validate_anonymous(factors: &[Factor], has_anonymous_token: bool) -> Result<(
     }
 }
 
-/// A factor with which the user has authenticated.
-#[derive(Clone, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct FactorRequest {
-    /// The method, such as `pwd` or `otp`.
-    #[schemars(length(min = 1, max = METHOD_MAX_CHARS))]
-    pub method: String,
-    /// When your application verified the factor. The default is now.
-    pub at: Option<DateTime>,
-}
-
 /// An assurance level.
 #[derive(Clone, Copy, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
@@ -400,51 +378,6 @@ pub(super) fn cap_lifetime(seconds: &mut Option<u64>, cap_ms: Option<u64>) {
     if let (Some(seconds), Some(cap_ms)) = (seconds, cap_ms) {
         *seconds = (*seconds).min(cap_ms / 1000);
     }
-}
-
-/// Checks a lifetime and converts it from seconds to milliseconds.
-pub(crate) fn validate_lifetime(
-    field: &str,
-    seconds: Option<u64>,
-    cap_ms: Option<u64>,
-) -> Result<Option<u64>, Problem> {
-    let Some(seconds) = seconds else {
-        return Ok(None);
-    };
-    if seconds == 0 {
-        return Err(Problem::invalid_field(format!(
-            "{field} must be at least 1"
-        )));
-    }
-    let ms = seconds.saturating_mul(1000);
-    match cap_ms {
-        Some(cap) if ms > cap => Err(policy_cap_error(field, cap)),
-        _ => Ok(Some(ms)),
-    }
-}
-
-/// Validates a factor. A timestamp that is missing or slightly in the future becomes `now`.
-pub(crate) fn validate_factor(
-    field: &str,
-    entry: FactorRequest,
-    now: Timestamp,
-) -> Result<Factor, Problem> {
-    let FactorRequest { method, at } = entry;
-    if !is_valid_method(&method) {
-        return Err(Problem::invalid_field(format!(
-            "{field}.method must be 1 to {METHOD_MAX_CHARS} visible ASCII characters"
-        )));
-    }
-    let at = at.map_or(now, |DateTime(at)| at);
-    if at > now.plus_ms(FACTOR_SKEW_MAX_MS) {
-        return Err(Problem::invalid_field(format!(
-            "{field}.at must not be in the future; cluster time is {now}"
-        )));
-    }
-    Ok(Factor {
-        method,
-        at: at.min(now),
-    })
 }
 
 fn validate_audience(entries: Vec<String>) -> Result<Vec<String>, Problem> {

@@ -5,7 +5,9 @@ use super::session::{cap_idle_timeout, session_revocation};
 use crate::State;
 use crate::apply::Entry;
 use crate::limits::IMPERSONATION_SESSIONS_MAX;
-use curfew_model::command::{Rejection, Start};
+use crate::queries::operations::Candidate;
+use crate::rows::OperationRecord;
+use curfew_model::command::{Action, Rejection, Start};
 use curfew_model::domain::{
     Actor, EndCause, IMPERSONATION_TTL_MAX_MS, LogIndex, RevocationDetails, Session, SessionEnd,
     SessionStatus, StateLimit, Timestamp,
@@ -32,7 +34,7 @@ impl State {
             .clone()
             .filter(|_| actor_session.actor.is_none() && start.user_id.is_some())
             .ok_or(Rejection::SessionNotFound)?;
-        if self.indexes.impersonations.len() >= IMPERSONATION_SESSIONS_MAX {
+        if !self.has_room_to_impersonate() {
             return Err(Rejection::Overloaded(StateLimit::ImpersonationSessions));
         }
         if self.limits_revocation_records() {
@@ -45,6 +47,10 @@ impl State {
             user_id,
             reason: requested.reason.clone(),
         }))
+    }
+
+    pub(crate) fn has_room_to_impersonate(&self) -> bool {
+        self.indexes.impersonations.len() < IMPERSONATION_SESSIONS_MAX
     }
 
     /// Adds the impersonator to a new session and caps the session's lifetime. The idle timeout
@@ -76,7 +82,7 @@ impl State {
             .flatten()
             .min()
             .unwrap_or(Timestamp(u64::MAX));
-        let Some(actor) = &session.actor else {
+        let Some(actor) = (session.actor.as_ref()).filter(|actor| !actor.is_within_login()) else {
             return limit;
         };
         let actor_session = self.session_by_rev(actor.rev);
@@ -95,6 +101,36 @@ impl State {
             .range((actor_rev, 0)..=(actor_rev, u64::MAX));
         let revs = impersonations.map(|(_, rev)| *rev).collect();
         self.revoke_impersonations(entry, revs);
+    }
+
+    /// Extends the revocation of a user that this entry has started to the stored sessions in which
+    /// that user is impersonating someone. Returns their number.
+    pub(super) fn revoke_stored_impersonations(&mut self, entry: Entry) -> u64 {
+        let record = (self.operation(entry.index)).filter(|record| {
+            matches!(record.action, Action::Revoke(_)) && record.selection.user_id.is_some()
+        });
+        let Some(mut record) = record.map(|record| OperationRecord::clone(record)) else {
+            return 0;
+        };
+        let is_selected = |session: &Arc<Session>| {
+            let staff = Candidate {
+                user_id: session.actor.as_ref().map(|actor| actor.user_id.as_str()),
+                ..self.candidate(session)
+            };
+            !record.leaves_out(session) && self.matches_candidate(&record.selection, staff)
+        };
+        let selected: Vec<_> = (self.indexes.impersonations.range(..(1, 0)))
+            .filter_map(|(_, rev)| self.active_session_by_rev(entry, *rev))
+            .filter(is_selected)
+            .collect();
+        for session in &selected {
+            record.totals.add_revoked(session);
+            self.revoke_active(entry, session, record.revocation_details());
+        }
+        if !selected.is_empty() {
+            self.put_operation(record);
+        }
+        selected.len() as u64
     }
 
     /// Revokes the impersonation sessions of users whose own sessions were revoked in bulk. This is

@@ -21,7 +21,7 @@ const LIFETIME_MIN_MS: u64 = 1_000;
 impl State {
     /// Returns the deadline that the session's last authentication has under its own limit and the
     /// current policy.
-    pub(super) fn max_age_deadline(&self, entry: Entry, session: &Session) -> Option<Timestamp> {
+    pub(crate) fn max_age_deadline(&self, entry: Entry, session: &Session) -> Option<Timestamp> {
         let ages = [self.policy().session_max_age_ms, session.limits.max_age_ms];
         let age_ms = (ages.into_iter().flatten().min()).filter(|_| session.user_id.is_some())?;
         let deadline = session.authenticated_at().min(entry.at).plus_ms(age_ms);
@@ -45,7 +45,7 @@ impl State {
 
     /// Lowers a session's idle timeout and maximum age. The session may be past them afterward, and
     /// the caller must invalidate its JWTs.
-    pub(super) fn lower_limits(&self, entry: Entry, session: &mut Session, limits: SessionLimits) {
+    pub(crate) fn lower_limits(&self, entry: Entry, session: &mut Session, limits: SessionLimits) {
         let if_lower =
             |new: Option<u64>, old: Option<u64>| new.filter(|new| old.is_none_or(|old| *new < old));
         if let Some(idle_ms) = if_lower(limits.idle_timeout_ms, session.idle_timeout_ms) {

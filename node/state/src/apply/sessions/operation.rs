@@ -10,6 +10,7 @@ use crate::apply::deduplication::CommandResult;
 use crate::capacity::share::Share;
 use crate::index::live_sessions::UserHash;
 use crate::limits::{OPERATIONS_MAX, OPERATIONS_WITHOUT_MEMORY_MAX, UNFINISHED_OPERATIONS_MAX};
+use crate::logins::FieldScope;
 use crate::queries::operations::SelectedPage;
 use crate::rows::{OperationRecord, OperationTotals, StoredOutcome};
 use crate::{State, USER_EXACT_COUNT_MAX};
@@ -23,7 +24,7 @@ use curfew_model::domain::{
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub(super) const REASON_PAST_LIMIT: &str = "the session was already past its new limit";
+pub(crate) const REASON_PAST_LIMIT: &str = "the session was already past its new limit";
 const REASON_CLAIMS_TOO_LARGE: &str = "the session's new claims did not fit";
 
 /// The operations whose totals the current entry has changed. Each is written once, at the end.
@@ -44,6 +45,7 @@ impl State {
         let record = OperationRecord {
             index: entry.index,
             at: entry.at,
+            except_login: self.excepted_login(&operation.selection),
             selection: operation.selection,
             action: operation.action,
             by: operation.by,
@@ -60,6 +62,7 @@ impl State {
             Some(user) => self.run_as_cutoff(entry, record, user)?,
             None => self.run_first_batch(entry, record)?,
         };
+        let count = count + self.revoke_stored_impersonations(entry);
         self.enforce_operation_limit();
         let Some((rev, replacement)) = kept.zip(operation.replacement) else {
             return Ok(CommandResult::applied(StoredOutcome::Count(count)));
@@ -130,6 +133,7 @@ impl State {
                 action: Action::Revoke(None),
                 by: String::new(),
                 request_id,
+                except_login: None,
                 resume_from: entry.index,
                 finished: Some((entry.index, entry.at)),
                 totals: OperationTotals::default(),
@@ -251,7 +255,8 @@ impl State {
             let details = match &record.action {
                 Action::Revoke(_) => record.revocation_details(),
                 Action::Change(change) => {
-                    match self.change_session(entry, changed.as_ref().unwrap_or(&*old), change) {
+                    let current = changed.as_ref().unwrap_or(&*old);
+                    match self.change_session(entry, current, (index, &record.selection), change) {
                         Ok(new) => {
                             changed = Some(new);
                             record.totals.changed += 1;
@@ -281,6 +286,7 @@ impl State {
         &mut self,
         entry: Entry,
         old: &Session,
+        (index, selection): (LogIndex, &Selection),
         change: &SessionChange,
     ) -> Result<Session, &'static str> {
         let mut new = Session {
@@ -299,10 +305,21 @@ impl State {
         if !self.changes_wait_for_room() && self.ensure_room_to_grow(entry, old, growth).is_err() {
             return Err(REASON_CLAIMS_TOO_LARGE);
         }
-        Ok(new)
+        let scope = FieldScope::from(selection);
+        let fits = self.correct_login(
+            old,
+            (index, &scope),
+            change.claims.as_deref(),
+            change.limits,
+        );
+        fits.then_some(new).ok_or(REASON_CLAIMS_TOO_LARGE)
     }
 
-    fn active_session_by_rev(&self, entry: Entry, rev: LogIndex) -> Option<Arc<Session>> {
+    pub(crate) fn active_session_by_rev(
+        &self,
+        entry: Entry,
+        rev: LogIndex,
+    ) -> Option<Arc<Session>> {
         let session = self.session_by_rev(rev);
         session.filter(|session| self.resolve_session_end(entry, session).is_none())
     }
@@ -377,7 +394,7 @@ impl State {
 }
 
 impl OperationRecord {
-    fn revocation_details(&self) -> RevocationDetails {
+    pub(super) fn revocation_details(&self) -> RevocationDetails {
         let reason = match &self.action {
             Action::Revoke(reason) => reason.clone(),
             Action::Change(_) => None,

@@ -42,7 +42,7 @@ impl State {
             }),
         };
         match selector {
-            Selector::SessionId(id) => self.revoke_one(entry, self.session(&id), revoked),
+            Selector::SessionId(id) => self.revoke_login(entry, self.session(&id), revoked),
             Selector::Version(SessionVersion {
                 session_id,
                 version,
@@ -52,11 +52,11 @@ impl State {
                     Some(session) if session.version != version => {
                         Err(Rejection::VersionConflict(session.version))
                     }
-                    session => self.revoke_one(entry, session, revoked),
+                    session => self.revoke_login(entry, session, revoked),
                 }
             }
             Selector::Token(token) => {
-                self.revoke_one(entry, self.session_to_revoke(&token), revoked)
+                self.revoke_login(entry, self.session_to_revoke(&token), revoked)
             }
             Selector::User(user) => {
                 // Store a count of 0 too, because a retry must not revoke newer sessions.
@@ -104,22 +104,24 @@ impl State {
     }
 
     /// Revokes an active session. The caller must check revocation capacity first.
-    pub(super) fn revoke_active(
+    pub(crate) fn revoke_active(
         &mut self,
         entry: Entry,
         session: &Session,
         revoked: RevocationDetails,
     ) {
-        let revocation = session_revocation(session, revoked.reason_text());
-        self.publish_revocations(entry, revocation.into_iter().collect());
-        self.mark_ended(
-            session,
-            SessionEnd {
-                at: entry.at,
-                index: entry.index,
-                cause: EndCause::Revoked(revoked),
-            },
-        );
+        self.end_active(entry, session, EndCause::Revoked(revoked));
+    }
+
+    /// Ends an active session and its JWTs.
+    pub(crate) fn end_active(&mut self, entry: Entry, session: &Session, cause: EndCause) {
+        let reason = match &cause {
+            EndCause::Revoked(revoked) => revoked.reason_text(),
+            EndCause::Expired(_) | EndCause::Evicted(_) => None,
+        };
+        self.publish_revocations(entry, Vec::from_iter(session_revocation(session, reason)));
+        let Entry { index, at } = entry;
+        self.mark_ended(session, SessionEnd { at, index, cause });
     }
 
     pub(super) fn revoke_listed(

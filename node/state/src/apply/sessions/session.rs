@@ -150,9 +150,9 @@ impl State {
     ) -> Result<Arc<Session>, Rejection> {
         let actor = self.resolve_actor(entry, &start)?;
         let evicted = if is_new_login {
-            let previous = replaced
-                .iter()
-                .filter(|session| is_previous_login(session, &start));
+            let previous = replaced.iter().filter(|session| {
+                is_previous_login(session, &start) || session.token == start.token
+            });
             let previous: Vec<_> = previous.map(|session| session.rev).collect();
             self.check_user_session_limit(entry, &start, &previous)?
         } else {
@@ -362,9 +362,10 @@ impl State {
                 SessionEnd {
                     at: entry.at,
                     index: entry.index,
-                    cause,
+                    cause: cause.clone(),
                 },
             );
+            self.close_login(entry, session, &cause);
         }
         for session in replaced {
             if session.user_id.is_none() {
@@ -501,6 +502,7 @@ impl State {
         }
         let growth = patchable_bytes(&new).saturating_sub(patchable_bytes(&old));
         self.ensure_room_to_grow(entry, &old, growth)?;
+        self.update_login(entry, (&old, &new), patch.limits)?;
         match (revokes_jwts, ends_credentials) {
             (true, true) => self.end_earlier_credentials(entry, &old, new),
             (true, false) => self.update_and_revoke_jwts(entry, &old, new),
@@ -509,7 +511,7 @@ impl State {
         Ok(CommandResult::applied(StoredOutcome::Session(old.rev)))
     }
 
-    pub(super) fn ensure_room_to_grow(
+    pub(crate) fn ensure_room_to_grow(
         &mut self,
         entry: Entry,
         old: &Session,
@@ -537,7 +539,7 @@ impl State {
 
     /// Updates a session so that its earlier JWTs can't even be exchanged, and revokes the
     /// impersonations that they or its earlier token have started.
-    pub(super) fn end_earlier_credentials(
+    pub(crate) fn end_earlier_credentials(
         &mut self,
         entry: Entry,
         old: &Session,

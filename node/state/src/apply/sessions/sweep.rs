@@ -108,6 +108,7 @@ impl State {
         if let Some(session) = self.tables.sessions.remove(rev, &mut self.ledger) {
             self.indexes.remove_tombstone(&session);
             self.indexes.usage.remove_session(&session, bytes);
+            self.forget_unused_login(&session);
         }
     }
 

@@ -4,6 +4,7 @@
 use crate::apply::Entry;
 use crate::apply::signing_keys::{as_withdrawn, init_keyring};
 use crate::index::live_sessions::UserHash;
+use crate::queries::late_saves::is_logout;
 use crate::rows::CutoffScope;
 use crate::{REVOCATIONS_MAX, Resource, State};
 use curfew_model::command::{Event, LISTED_SESSIONS_MAX, Rejection};
@@ -154,6 +155,9 @@ impl State {
         self.ledger.emit(Event::Ended(session.rev));
         self.revoke_impersonations_by_actor(entry, session.rev);
         self.revoke_earlier_keys(session, &end);
+        if session.login().is_some() && is_logout(&end) {
+            self.end_jwts_of_login(entry, session);
+        }
         if should_delete {
             self.remove_tombstone(session.rev);
         }

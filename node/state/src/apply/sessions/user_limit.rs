@@ -49,6 +49,8 @@ impl State {
             let is_counted = |session: &Session| {
                 session.is_provisional == start.is_provisional
                     && tag.is_none_or(|tag| session.tags.contains(tag))
+                    // A login with several keys counts once.
+                    && self.live_keys(session).last() == Some(&session.rev)
                     && !previous_logins.contains(&session.rev)
                     && evicted.iter().all(|other| other.rev != session.rev)
             };

@@ -1,6 +1,7 @@
 //! Configures which fields of an application's session data identify the user. Also applies the
 //! results of the reindex that follows, in which the leader parses all stored sessions again.
 
+use super::login_field::Description;
 use crate::State;
 use crate::apply::Entry;
 use crate::apply::deduplication::CommandResult;
@@ -255,35 +256,16 @@ impl State {
         {
             self.update_session(&current, new);
         }
-        self.retag(entry, old.rev, parsed.tags);
+        if parsed.tags.is_some() || parsed.details.is_some() {
+            let tags = parsed.tags;
+            let details = parsed.details.map(|details| *details).unwrap_or_default();
+            self.describe_session(entry, old.rev, Description { tags, details }, parsed.link);
+        }
         if let Some(link) = parsed.link {
             self.link_session(entry, old.rev, link);
         }
         self.ledger.emit(Event::Changed(old.rev));
         true
-    }
-
-    /// Gives a stored login the tags that its value now has. No JWT outlives a tag that it loses.
-    pub(super) fn retag(&mut self, entry: Entry, rev: LogIndex, tags: Option<Vec<String>>) {
-        if let Some(tags) = tags
-            && let Some(old) = self.session_by_rev(rev)
-            && old.user_id.is_some()
-            && old.ended.is_none()
-            && old.tags != tags
-        {
-            let loses_tag = old.tags.iter().any(|tag| !tags.contains(tag));
-            let new = Session {
-                tags,
-                version: old.version.saturating_add(1),
-                ..Session::clone(&old)
-            };
-            // A reindex that also changes the user has already revoked the JWTs.
-            if loses_tag && old.changed_at != entry.index {
-                self.update_and_revoke_jwts(entry, &old, new)
-            } else {
-                self.update_and_notify(&old, new)
-            }
-        }
     }
 
     /// Changes an active session's user without evicting other sessions. Revokes the session if
@@ -293,7 +275,8 @@ impl State {
             user_id,
             ..old.clone()
         };
-        if self.was_user_revoked(&new) {
+        // The claims of a login field must not pass to another user.
+        if self.was_user_revoked(&new) || old.login().is_some() {
             return self.revoke_and_assign_user(entry, old, new.user_id);
         }
         let changed_at = self.revoke_existing_jwts(entry, old);

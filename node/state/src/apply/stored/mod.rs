@@ -5,6 +5,7 @@ mod capacity;
 mod fields;
 mod import;
 mod key_migration;
+mod login_field;
 mod moves;
 mod non_session;
 mod relogin;

@@ -4,6 +4,7 @@
 //! not restore the login, but the same browser must still be able to log in again with the same
 //! key.
 
+use super::login_field::Description;
 use crate::apply::Entry;
 use crate::apply::deduplication::{CommandMeta, CommandResult};
 use crate::apply::sessions::eviction::AddedData;
@@ -17,13 +18,15 @@ use curfew_model::command::{
     ValueError,
 };
 use curfew_model::domain::{
-    EndCause, EndReason, ExpiryDetails, KeyMetadata, LogIndex, ProviderLink, RevocationDetails,
-    Session, SessionEnd, SessionId, SessionWriter, StateLimit, StoredSessionKey, TokenHash,
+    DropReason, EndCause, EndReason, ExpiryDetails, KeyMetadata, LogIndex, ProviderLink,
+    RevocationDetails, Session, SessionEnd, SessionId, SessionWriter, StateLimit, StoredSessionKey,
+    TokenHash,
 };
 use std::sync::Arc;
 
 /// The minimum interval between extensions of a tombstone's retention.
 const TOMBSTONE_REFRESH_INTERVAL_MS: u64 = 600_000;
+const REASON_LOGIN_REVOKED: &str = "the session continued a revoked login";
 
 impl State {
     /// Saves a session.
@@ -86,8 +89,11 @@ impl State {
         self.check_fields_version(&put.client_id, put.metadata.fields_version)?;
         self.check_database(&put.token, &put.client_id, put.metadata.database)?;
         let mut existing = self.find_active_or_finalize(entry, &put.token);
-        if let (Some(session), Some(tags)) = (&existing, &put.metadata.tags)
-            && session.tags != *tags
+        let changes_tags = |session: &Session| {
+            (put.metadata.tags.as_ref()).is_some_and(|tags| *tags != session.tags)
+        };
+        if let Some(session) = &existing
+            && (changes_tags(session) || Description::from_save(Some(session), &put).is_some())
             && self.settle_session(entry, session)?
         {
             existing = self.find_active_or_finalize(entry, &put.token);
@@ -140,10 +146,16 @@ impl State {
             && put.writer == SessionWriter::ReadsBeforeWrite
             && put.user_id.is_some();
         let answered_reads = self.tombstones_awaiting_save(&put.token, &put.client_id, entry.at);
+        let kept = (existing.as_deref()).filter(|session| self.keeps_session(session, &put));
+        let description = Description::from_save(kept, &put);
+        if description.is_some() && put.actor().is_some() {
+            self.check_room_for_actor(existing.as_deref())?;
+        }
+        let is_update = kept.is_some();
         let (rev, version) = match existing {
-            Some(existing) if existing.user_id == put.user_id => (
+            Some(existing) if is_update => (
                 existing.rev,
-                self.update_stored_session(entry, &existing, put)?,
+                self.update_stored_session(entry, &existing, put, description.is_some())?,
             ),
             _ if !may_create => return Ok(SaveOutcome::NotSaved),
             existing => {
@@ -155,6 +167,9 @@ impl State {
                 }
             }
         };
+        if description.is_some_and(|found| !self.describe_session(entry, rev, found, link)) {
+            return Ok(SaveOutcome::Refused);
+        }
         if let Some(link) = link {
             self.link_session(entry, rev, link);
         }
@@ -324,6 +339,19 @@ impl State {
         let Some(late) = self.late_save(existing, put, entry.at) else {
             return Ok(None);
         };
+        // Passport saves the user first, and that must not remain as a login without a field.
+        let is_bare =
+            |session: &&Session| session.user_id == put.user_id && session.login().is_none();
+        if let Some(bare) = existing.filter(is_bare)
+            && late.reason == DropReason::NewKey
+            && put.login_field().is_some()
+        {
+            let revoked = RevocationDetails {
+                by: put.client_id.clone(),
+                reason: Some(REASON_LOGIN_REVOKED.into()),
+            };
+            self.revoke_active(entry, bare, revoked);
+        }
         if !self.counts_dropped_saves() {
             self.refresh_newest_tombstone(entry, put);
         } else if let Some(tombstone) = late.tombstone {
@@ -398,12 +426,13 @@ impl State {
         let has_new_key = self.is_login_with_new_key(entry, &put);
         let first_rev = self.first_rev(&put);
         let old_data = replaced.and_then(|session| self.session_data(session.rev));
-        let audience = match self.application(&put.client_id) {
-            Some(application) => Some(application.audience.clone()),
-            None => self
-                .cluster()
-                .map(|cluster| cluster.default_audience.clone()),
-        };
+        let audience = self.audience(&put.client_id);
+        // A wrong guess must not push out a real login, and neither must another key of the same one.
+        let login = put.login_field().and_then(|field| self.login(field.id));
+        let counts_toward_limit = is_new_login
+            && !put.metadata.is_provisional
+            && put.actor().is_none()
+            && login.is_none_or(|login| self.login_revs(login.key, true).next().is_none());
         let tags = put.metadata.tags.filter(|_| put.user_id.is_some());
         let start = Start {
             session_id: put.session_id,
@@ -460,8 +489,7 @@ impl State {
             replaced.cloned().as_slice(),
             Some(key),
             added,
-            // A wrong guess must not push out a real login.
-            is_new_login && !put.metadata.is_provisional,
+            counts_toward_limit,
         )?;
         if !matches!(put.condition, PutCondition::Import) {
             self.activity.record_start(&session);
@@ -523,6 +551,7 @@ impl State {
         entry: Entry,
         existing: &Session,
         put: StoreSession,
+        may_end_jwts: bool,
     ) -> Result<u64, Rejection> {
         // This write would turn the session into a stored session. A compromise recovery is still
         // revoking stored sessions and would revoke this one too.
@@ -536,8 +565,7 @@ impl State {
             bytes: put.data.0.len().saturating_sub(old_bytes),
             owner: Some(existing.rev),
         };
-        let tags = (put.metadata.tags).filter(|tags| *tags != existing.tags);
-        if tags.is_some() {
+        if may_end_jwts {
             self.check_revocation_capacity()?;
         }
         self.ensure_data_capacity(entry, &existing.client_id, added)?;
@@ -596,12 +624,11 @@ impl State {
                 origin,
             },
         );
-        self.retag(entry, existing.rev, tags);
         Ok(version.saturating_add(1))
     }
 
     /// Returns the renewed session and the TTL that the application requested.
-    fn with_renewed_ttl(
+    pub(super) fn with_renewed_ttl(
         &self,
         entry: Entry,
         session: &Session,

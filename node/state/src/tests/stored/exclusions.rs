@@ -46,6 +46,7 @@ impl TestEnv {
         let sessions = users.iter().map(|(key, user)| {
             let session = self.state.session_by_token(&token(*key)).unwrap();
             ReindexedSession {
+                details: None,
                 class: Default::default(),
                 is_provisional: false,
                 is_record: false,

@@ -3,13 +3,13 @@
 
 pub(crate) mod change;
 
-use super::validation;
 use crate::request::call::Call;
 use actix_web::http::header::HeaderName;
 use aws_lc_rs::digest::{SHA256, digest};
 use curfew_model::command::RequestGuard;
 use curfew_model::domain::{Position, SessionLimits, Timestamp};
 use curfew_service::error::{Kind, Problem};
+use curfew_service::sessions::fields;
 use curfew_service::sessions::selector::Criteria;
 
 static REQUEST: HeaderName = HeaderName::from_static("curfew-request");
@@ -57,7 +57,7 @@ pub(super) fn validate_limits(
     idle_timeout_seconds: Option<u64>,
     max_age_seconds: Option<u64>,
 ) -> Result<SessionLimits, Problem> {
-    let validate = |field, seconds| validation::validate_lifetime(field, seconds, None);
+    let validate = |field, seconds| fields::validate_lifetime(field, seconds, None);
     Ok(SessionLimits {
         idle_timeout_ms: validate("idle_timeout_seconds", idle_timeout_seconds)?,
         max_age_ms: validate("max_age_seconds", max_age_seconds)?,
