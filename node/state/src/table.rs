@@ -290,8 +290,8 @@ impl<R: Record<Key = LogIndex>> PackedTable<R> {
         self.rows.range(..key).rev()
     }
 
-    /// Writes a record and returns its encoded size.
-    pub(crate) fn put(&mut self, record: &R, ledger: &mut Ledger) -> usize {
+    /// Writes a record, and returns the size of its previous row and of its new one.
+    pub(crate) fn put(&mut self, record: &R, ledger: &mut Ledger) -> (usize, usize) {
         let key = record.key();
         let new = encode_row(record, self.last_level);
         self.last_level = codec::header_level(&new);
@@ -301,7 +301,7 @@ impl<R: Record<Key = LogIndex>> PackedTable<R> {
             change_counter(&self.changes, key).fetch_add(1, Ordering::Relaxed);
         }
         ledger.write(encode_key::<R>(key), old.as_deref(), Some(new));
-        bytes
+        (old.map_or(0, |old| old.len()), bytes)
     }
 
     pub(crate) fn remove(&mut self, key: LogIndex, ledger: &mut Ledger) -> Option<R> {

@@ -17,14 +17,13 @@ impl StoredSessions<'_> {
         lifetime: RequestedLifetime,
     ) -> Result<Option<NonSessionKey<'k>>, Problem> {
         let current = self.resolve_non_session_key(key).await?;
-        let reader = self.reader();
-        if current.is_some() && reader.is_non_session_key(key) {
+        if current.is_some() && self.is_non_session_key(key) {
             return Ok(current);
         }
         if lifetime.ms().is_some() {
             return Ok(None);
         }
-        let token = self.token(key)?;
+        let (token, reader) = (self.token(key)?, self.reader());
         let is_session = self
             .call
             .state()
@@ -35,7 +34,7 @@ impl StoredSessions<'_> {
             && reader.is_record(
                 reader.patterns(),
                 key,
-                &reader.read(key, value, None).await?,
+                &Box::pin(reader.read(key, value, None)).await?,
             );
         is_record.then(|| self.non_session_key(key)).transpose()
     }
@@ -55,7 +54,11 @@ impl StoredSessions<'_> {
             && (parsed.inspection.user.is_none() || parsed.guess.is_some())
             && let Ok(Some(old)) = self.find_active(token)
             && let Some(stored) = old.value.filter(|_| old.session.is_provisional)
-            && reader.read(key, &stored.value, None).await?.inspection.user != old.session.user_id
+            && Box::pin(reader.read(key, &stored.value, None))
+                .await?
+                .inspection
+                .user
+                != old.session.user_id
         {
             parsed.inspection.user.clone_from(&old.session.user_id);
             parsed.guess = Some(Guess::default());

@@ -338,7 +338,7 @@ impl StoredSessions<'_> {
         let build_command = async || {
             let mut put = self
                 .store_command(
-                    &incoming.key,
+                    (&incoming.key, self.token(&incoming.key)?),
                     &incoming.value,
                     lifetime,
                     PutCondition::Import,

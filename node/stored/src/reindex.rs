@@ -126,7 +126,7 @@ impl StoredSessions<'_> {
         token: &TokenHash,
     ) -> Result<(), Problem> {
         while let Some(command) = self.pending_reindex_command(key, token) {
-            self.write_before_read(Command::Reread(command)).await?;
+            Box::pin(self.write_before_read(Command::Reread(command))).await?;
             self.call.ensure_within_deadline()?;
         }
         Ok(())

@@ -480,7 +480,12 @@ impl StoredSessions<'_> {
         };
         let always = PutCondition::Always;
         let mut put = store
-            .store_command(&pending.key, &pending.value, key.lifetime, always)
+            .store_command(
+                (&pending.key, store.token(&pending.key)?),
+                &pending.value,
+                key.lifetime,
+                always,
+            )
             .await?;
         if let Some(renamed) = &pending.renamed_from {
             put.condition = PutCondition::Moved;

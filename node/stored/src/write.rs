@@ -143,7 +143,8 @@ impl StoredSessions<'_> {
                 Condition::IfAbsent => PutCondition::IfAbsent,
                 Condition::IfPresent => PutCondition::IfPresent,
             };
-            self.store_command(key, value, lifetime, condition).await
+            self.store_command((key, token), value, lifetime, condition)
+                .await
         };
         let last_dropped_save = || {
             self.call
@@ -206,7 +207,12 @@ impl StoredSessions<'_> {
             return Ok(false);
         }
         let put = self
-            .store_command(key, value, RequestedLifetime::Keep, PutCondition::Always)
+            .store_command(
+                (key, self.token(key)?),
+                value,
+                RequestedLifetime::Keep,
+                PutCondition::Always,
+            )
             .await?;
         let now = self.call.now();
         Ok(self.call.state().ends_login(&put, now))
@@ -300,7 +306,9 @@ impl StoredSessions<'_> {
             current if !condition.is_met(current.is_some()) => Some(false),
             Some(current) if is_same(current) => {
                 self.announce_unchanged_save(current, value).await;
-                self.renew(current, lifetime).await?.then_some(true)
+                Box::pin(self.renew(current, lifetime))
+                    .await?
+                    .then_some(true)
             }
             _ => None,
         })
@@ -322,7 +330,12 @@ impl StoredSessions<'_> {
         if !is_ended {
             return Ok(false);
         }
-        let put = self.store_command(key, value, RequestedLifetime::Keep, PutCondition::Always);
+        let put = self.store_command(
+            (key, *token),
+            value,
+            RequestedLifetime::Keep,
+            PutCondition::Always,
+        );
         let mut put = Box::pin(put).await?;
         put.user_id.take_if(|_| put.metadata.is_unreadable);
         Ok(self.call.state().is_old_copy(&put, now))
@@ -356,7 +369,7 @@ impl StoredSessions<'_> {
 
     pub(crate) async fn store_command(
         self,
-        key: &[u8],
+        (key, token): (&[u8], TokenHash),
         value: &[u8],
         lifetime: RequestedLifetime,
         condition: PutCondition,
@@ -365,7 +378,6 @@ impl StoredSessions<'_> {
         if reader.is_non_session_key(key) {
             return Err(problems::key_moved());
         }
-        let token = self.token(key)?;
         let parsed = (self.parse_save(&reader, (key, &token), value, lifetime)).await?;
         let copy = (lifetime.ms()).and_then(|ms| parsed.database_copy(self.call.now().plus_ms(ms)));
         let ParsedValue {

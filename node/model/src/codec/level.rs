@@ -122,16 +122,6 @@ pub fn require_level(level: u32) {
     LEVEL.set((current, required.max(level)));
 }
 
-/// Returns the level that most requests require, as a hint for [`with_encoded`](super::with_encoded).
-pub fn likely_request_level(has_idempotency_key: bool) -> u32 {
-    if has_idempotency_key {
-        25
-    } else {
-        // Write sequence IDs.
-        22
-    }
-}
-
 fn is_level_active(level: u32) -> bool {
     LEVEL.get().0 >= level
 }

@@ -10,8 +10,7 @@ mod level;
 pub use byte_array::ByteArray;
 pub use level::LevelNumber;
 pub use level::{
-    LAST_UNRECORDED_LEVEL, NEWEST_LEVEL, OLDEST_LEVEL, OLDEST_SERVED_LEVEL, Since,
-    likely_request_level, require_level,
+    LAST_UNRECORDED_LEVEL, NEWEST_LEVEL, OLDEST_LEVEL, OLDEST_SERVED_LEVEL, Since, require_level,
 };
 pub(crate) use level::{SinceOr, TextSince};
 

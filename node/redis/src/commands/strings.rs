@@ -94,7 +94,9 @@ pub(crate) async fn set(call: CommandCall<'_>) -> CommandReply {
     let put = async |store: StoredSessions<'_>, has_session| match options.lifetime {
         Some(lifetime) => store.put(key, value, lifetime, options.condition).await,
         // The new value would expire immediately.
-        None if options.condition.is_met(has_session) => store.remove(&[key]).await.map(|_| true),
+        None if options.condition.is_met(has_session) => {
+            Box::pin(store.remove(&[key])).await.map(|_| true)
+        }
         None => Ok(false),
     };
     let status_reply = |is_stored| if is_stored { Reply::OK } else { Reply::Nil };
@@ -116,7 +118,8 @@ pub(crate) async fn set(call: CommandCall<'_>) -> CommandReply {
             status_reply(is_stored)
         })
     });
-    transaction.await
+    // Box these rare paths to keep the future of every save small.
+    Box::pin(transaction).await
 }
 
 /// `SETNX key value`

@@ -371,6 +371,17 @@ impl Indexes {
         }
     }
 
+    /// Updates the indexes for a live session of which only the times have changed.
+    pub(crate) fn move_deadline(&mut self, old: &Session, new: &Session) {
+        let rev = old.rev;
+        let removed = self.deadlines.remove((old.deadline().at, rev));
+        assert!(
+            removed.is_some(),
+            "session {rev} is missing from the time index"
+        );
+        self.deadlines.insert((new.deadline().at, rev), ());
+    }
+
     pub(crate) fn update_crowded_user(&mut self, session: &Session) {
         (self.crowded_users).update(session, &self.users, &self.by_application);
     }

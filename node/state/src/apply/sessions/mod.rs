@@ -4,7 +4,7 @@ mod browser;
 pub(crate) mod eviction;
 pub(crate) mod impersonation;
 mod max_age;
-mod operation;
+pub(super) mod operation;
 mod refresh;
 mod revoke;
 pub(crate) mod session;

@@ -68,7 +68,8 @@ impl State {
         }
     }
 
-    pub(crate) fn update_session(&mut self, old: &Session, new: Session) {
+    /// Replaces a session's record, and returns the new one.
+    pub(crate) fn update_session(&mut self, old: &Session, mut new: Session) -> Session {
         let rev = old.rev;
         // This check re-encodes the record, which is too slow for release builds.
         debug_assert!(
@@ -87,6 +88,20 @@ impl State {
             new.version >= old.version && new.changed_at >= old.changed_at,
             "session {rev} reverted to an earlier version"
         );
+        // Most updates only move the deadline, on which a single index depends.
+        let times = (new.expires_at, new.last_seen_at);
+        (new.expires_at, new.last_seen_at) = (old.expires_at, old.last_seen_at);
+        let is_renewal = old.ended.is_none() && new == *old;
+        (new.expires_at, new.last_seen_at) = times;
+        if is_renewal {
+            self.indexes.move_deadline(old, &new);
+            let (old_bytes, bytes) = self.tables.sessions.put(&new, &mut self.ledger);
+            if bytes != old_bytes {
+                self.indexes.usage.remove_session(old, old_bytes);
+                self.indexes.usage.add_session(&new, bytes);
+            }
+            return new;
+        }
         let obsolete_cutoffs = self.indexes.update_session(old, &new);
         self.indexes
             .usage
@@ -103,6 +118,7 @@ impl State {
             let removed = self.tables.cutoffs.remove(cutoff, &mut self.ledger);
             assert!(removed.is_some(), "cutoff {cutoff} has no row");
         }
+        new
     }
 
     /// Writes a session's row and accounts for its size. The caller updates the other indexes.
@@ -112,7 +128,7 @@ impl State {
             "session {} is newer than the log",
             session.rev
         );
-        let bytes = self.tables.sessions.put(session, &mut self.ledger);
+        let (_, bytes) = self.tables.sessions.put(session, &mut self.ledger);
         self.indexes.usage.add_session(session, bytes);
     }
 

@@ -155,8 +155,7 @@ impl State {
             "cannot write data for ended session {}",
             data.rev
         );
-        let old = self.tables.data.row_size(data.rev);
-        let new = self.tables.data.put(&data, &mut self.ledger);
+        let (old, new) = self.tables.data.put(&data, &mut self.ledger);
         self.indexes.usage.resize_data(session, old, new);
     }
 

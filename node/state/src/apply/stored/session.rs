@@ -609,7 +609,7 @@ impl State {
             new.version = new.version.saturating_add(1);
         }
         if new != *existing {
-            self.update_session(existing, new.clone());
+            new = self.update_session(existing, new);
         }
         self.write_data(
             &new,

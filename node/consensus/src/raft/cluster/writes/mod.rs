@@ -28,6 +28,7 @@ use curfew_platform::random;
 use curfew_telemetry::{names, spans};
 use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use write_queues::{AttemptResult, FORWARD_TIMEOUT_MS, WriteQueues};
 
@@ -47,6 +48,9 @@ pub(crate) struct Writes {
     applied: AppliedIndex,
     queues: WriteQueues,
     commit_seconds: metrics::Histogram,
+    /// The format level of the last request. The next one usually has the same, and is then encoded
+    /// only once.
+    last_level: AtomicU32,
 }
 
 impl Writes {
@@ -64,6 +68,7 @@ impl Writes {
             applied,
             queues,
             commit_seconds: metrics::histogram!(names::RAFT_COMMIT_SECONDS),
+            last_level: AtomicU32::new(PROTOCOL),
         }
     }
 
@@ -103,11 +108,14 @@ impl Writes {
             idempotency,
             sequence_id: pending.as_ref().map(|pending| pending.sequence_id),
         };
-        let likely_level = codec::likely_request_level(request.idempotency.is_some());
+        let level_hint = self.last_level.load(Ordering::Relaxed);
         let (mut body, required_protocol) =
-            codec::with_encoded(&request, Some(likely_level), |bytes, level| {
+            codec::with_encoded(&request, Some(level_hint), |bytes, level| {
                 (Bytes::copy_from_slice(bytes), level)
             });
+        if required_protocol != level_hint {
+            self.last_level.store(required_protocol, Ordering::Relaxed);
+        }
         if body.len() > WRITE_BYTES_MAX {
             return Err(NotApplied::Overloaded("write_bytes_max").into());
         }
