@@ -116,7 +116,9 @@ impl State {
         if since.is_none() && !has_recent_revocation {
             return None;
         }
-        let ended = self.recently_ended_logins(user, &put.client_id, now);
+        let mut ended = self.recently_ended_logins(user, &put.client_id, now);
+        // A new `login_id` shows that the save doesn't continue a login that had another one.
+        ended.retain(|(login, _)| put.login_field().is_none() || login.login().is_none());
         let tags = put.metadata.tags.as_deref().unwrap_or_default();
         let found = ended.iter().find(|(login, end)| {
             let is_revoked_since =

@@ -84,14 +84,14 @@ impl TestApp {
     }
 
     #[track_caller]
-    fn authenticate(&self, key: &str) -> Value {
+    fn check_key(&self, key: &str) -> Value {
         let response = self.post("authenticate", &json!({"session_token": key}));
         response.expect(200, "").body
     }
 
     #[track_caller]
     fn jwt(&self, key: &str) -> Value {
-        let response = self.authenticate(key);
+        let response = self.check_key(key);
         let payload = response["session_jwt"].as_str().unwrap().split('.').nth(1);
         serde_json::from_slice(&URL_SAFE_NO_PAD.decode(payload.unwrap()).unwrap()).unwrap()
     }
@@ -114,7 +114,7 @@ fn jwt_follows_the_field_of_its_key() {
         json!({"factors": factors, "attributes": {"plan": "pro"}, "idle_timeout_seconds": 900});
     let field = with(&new_field("a"), &members);
     let key = app.add_key(&field);
-    let (session, jwt) = (app.authenticate(&key)["session"].clone(), app.jwt(&key));
+    let (session, jwt) = (app.check_key(&key)["session"].clone(), app.jwt(&key));
     assert_eq!(
         json!([jwt["sub"], jwt["org"], jwt["amr"]]),
         json!(["ada", "a", ["pwd"]])
@@ -154,7 +154,7 @@ fn field_counts_only_for_its_user_and_confirms_a_guess() {
     );
 
     let guessed = app.store(&json!({"userId": 7}));
-    assert!(app.authenticate(&guessed)["session_jwt"].is_null());
+    assert!(app.check_key(&guessed)["session_jwt"].is_null());
     let field = with(&new_field("a"), &json!({"user_id": 7}));
     let confirmed = app.store(&json!({"userId": 7, "curfew": field.to_string()}));
     assert_eq!(app.jwt(&confirmed)["sub"], "7");
@@ -199,11 +199,11 @@ fn logout_ends_the_jwts_of_a_key_that_was_left_behind() {
     let mut app = TestApp::new("field-left-behind");
     let field = new_field("a");
     let (left_behind, current) = (app.add_key(&field), app.add_key(&field));
-    let jwt = json!({"session_jwt": app.authenticate(&left_behind)["session_jwt"]});
+    let jwt = json!({"session_jwt": app.check_key(&left_behind)["session_jwt"]});
     app.post("authenticate", &jwt).expect(200, "");
     assert_eq!(app.set(&current, &passport(&Value::Null, &field)), OK);
     assert_eq!(app.post("authenticate", &jwt).status, 401);
-    let renewed = json!({"session_jwt": app.authenticate(&left_behind)["session_jwt"]});
+    let renewed = json!({"session_jwt": app.check_key(&left_behind)["session_jwt"]});
     app.post("authenticate", &renewed).expect(200, "");
 }
 
@@ -252,7 +252,7 @@ fn update_of_one_session_changes_its_login() {
             json!([app.jwt(key)["org"], app.jwt(key)["role"]]),
             json!(["a", null])
         );
-        assert!(app.authenticate(key)["session"]["idle_expires_at"].is_string());
+        assert!(app.check_key(key)["session"]["idle_expires_at"].is_string());
     }
 }
 
