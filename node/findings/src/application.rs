@@ -178,7 +178,7 @@ pub fn check_non_redis_application(state: &State, name: &str) -> Finding {
             format!("{name}: Curfew has no sessions from this application"),
             "If users are logged in, their sessions are stored elsewhere, and Curfew cannot revoke them.",
         )
-        .step("Log in once, and run this command again. If this finding remains, configure the application's session store. For example, Spring Boot 4 keeps sessions in memory unless it depends on `spring-boot-starter-session-data-redis`.")
+        .step("Log in once, and run this command again. If this finding remains, configure the application's session store. For example, Spring Boot 4 keeps sessions in memory unless it depends on `curfew-session-spring-boot-starter` or `spring-boot-starter-session-data-redis`.")
 }
 
 pub fn fields_command(application: &str, flags: &str) -> String {

@@ -163,7 +163,7 @@ impl LogoutChecker<'_> {
             Check::LoginsMissing
                 .finding(title, MISSED_LOGOUT_EFFECT)
                 .with_summary("Logins are missing")
-                .step(format!("Every instance must store its sessions in Curfew, using the environment variables for `{application}`. Django requires `SESSION_ENGINE` and `SESSION_CACHE_ALIAS`, Spring Boot 3 requires `spring-session-data-redis`, and Spring Boot 4 requires `spring-boot-starter-session-data-redis`."))
+                .step(format!("Every instance must store its sessions in Curfew, using the environment variables for `{application}`. Django requires `SESSION_ENGINE`, and Spring Boot requires a session starter, such as `curfew-session-spring-boot-starter`."))
                 .step("Then log in again, and log out on the provider's own page. This finding clears when that logout revokes a session.")
         })
     }

@@ -422,7 +422,7 @@ fn unknown_command_error(name: &str, args: Args<'_>) -> CommandError {
         CommandError::rejection(
             RejectionKind::Command,
             format!(
-                "ERR {name} is not supported. Curfew stores sessions and has no lists, sets, queues, or channels: use a separate Redis server for those"
+                "ERR {name} is not supported. Curfew has only the commands that session stores need, and no lists, sets, queues, or channels: use a separate Redis server for those"
             ),
         )
     } else {

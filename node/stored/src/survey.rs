@@ -11,7 +11,7 @@ use curfew_service::provider::link::{UnlinkedToken, find_unlinked_token};
 use curfew_service::scope::ApiScope;
 use curfew_service::service::Service;
 use curfew_state::SessionData;
-use curfew_values::{Survey, SurveyReport, extract_text, inspect, looks_encrypted};
+use curfew_values::{Survey, SurveyReport, extract_items, extract_text, inspect, looks_encrypted};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -88,7 +88,10 @@ pub async fn unmatched_paths(
         return Ok(Vec::new());
     }
     let unmatched = sample(call, application, paths, |paths, key, data| {
-        paths.retain(|path| extract_text(key, &data.data.0, slice::from_ref(path)).is_none());
+        paths.retain(|path| {
+            extract_text(key, &data.data.0, slice::from_ref(path)).is_none()
+                && extract_items(key, &data.data.0, path).is_none_or(|items| items.is_empty())
+        });
         if paths.is_empty() {
             ControlFlow::Break(())
         } else {

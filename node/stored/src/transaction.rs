@@ -306,7 +306,7 @@ impl StoredSessions<'_> {
         let non_session_writes = draft.take_non_session_writes().into_iter();
         let mut writes: Vec<_> = non_session_writes.map(StoredWrite::NonSession).collect();
         let mut starts = Vec::new();
-        for key in &draft.keys {
+        for key in &mut draft.keys {
             let count = writes.len() + starts.len();
             self.add_writes(key, &mut writes, &mut starts).await?;
             // A skipped renewal relies on the current expiration time.
@@ -453,20 +453,16 @@ impl StoredSessions<'_> {
 
     async fn add_writes(
         self,
-        key: &SessionDraft,
+        key: &mut SessionDraft,
         writes: &mut Vec<StoredWrite>,
         starts: &mut Vec<StoreSession>,
     ) -> Result<(), Problem> {
-        if let Some(original) = key
-            .original
-            .as_ref()
+        let removed = (key.original.as_ref())
             .filter(|_| key.is_removed && !key.is_converted)
-        {
-            writes.push(StoredWrite::End(
-                self.remove_command(&original.session, RemoveCondition::Always),
-            ));
-        }
+            .map(|original| &original.session);
+        let end = removed.map(|session| self.remove_command(session, RemoveCondition::Always));
         let Some(pending) = &key.pending else {
+            writes.extend(end.map(StoredWrite::End));
             let renew = key
                 .retained_session()
                 .filter(|_| !key.is_renewal_needless)
@@ -503,6 +499,19 @@ impl StoredSessions<'_> {
             let link =
                 ProviderLink::merge_optional(renamed.link, put.metadata.link.as_deref().copied());
             put.metadata.link = link.map(Box::new);
+        }
+        // Deleting a login and saving it again in one step only replaces its value.
+        let is_replaced = pending.renamed_from.is_none()
+            && put.user_id.is_some()
+            && !put.metadata.is_unreadable
+            && removed.is_some_and(|session| self.call.state().keeps_session(session, &put));
+        if is_replaced {
+            key.is_removed = false;
+            if put.lifetime == RequestedLifetime::Keep {
+                put.lifetime = RequestedLifetime::Unspecified;
+            }
+        } else {
+            writes.extend(end.map(StoredWrite::End));
         }
         if key
             .retained_session()

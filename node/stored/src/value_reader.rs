@@ -259,6 +259,7 @@ impl ValueReader {
             kind,
             has_missing_tags: (tags.as_ref())
                 .is_some_and(|(tags, is_readable)| !is_readable || tags.len() > TAGS_MAX),
+            renames_keys: inspection.renames_keys,
         });
         Ok(ParsedValue {
             tags: tags.map(|(tags, _)| tags.into_iter().take(TAGS_MAX).collect()),

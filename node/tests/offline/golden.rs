@@ -2014,6 +2014,7 @@ fn level_28_matches_golden_bytes() {
         class: ValueClass {
             kind,
             has_missing_tags: kind == ValueKind::Session,
+            renames_keys: kind == ValueKind::GuessedName,
         },
         ..KeyMetadata::default()
     });

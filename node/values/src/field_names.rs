@@ -80,7 +80,9 @@ pub(crate) fn is_framework_name(name: &[u8]) -> bool {
             // Express and Fastify cookie attributes.
             | b"domain"
             | b"httpOnly"
+            | b"maxAge"
             | b"originalMaxAge"
+            | b"path"
             | b"sameSite"
             // Envelope fields added by some stores.
             | b"c"

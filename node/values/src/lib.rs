@@ -56,6 +56,8 @@ pub struct Inspection {
     pub is_session_format: bool,
     /// Whether the framework follows each read with at most one save.
     pub saves_once_per_read: bool,
+    /// Whether the framework changes a session's key with `RENAME`.
+    pub renames_keys: bool,
     /// The staff member who is impersonating `user` through a library that Curfew knows.
     pub actor: Option<String>,
     /// Whether something in the value is named like the login field. See [`extract_login_field`].
@@ -125,6 +127,7 @@ fn inspect_with_scan(value: &[u8], scan: &Scan) -> Inspection {
         is_remembered: false,
         is_session_format: false,
         saves_once_per_read: false,
+        renames_keys: false,
         actor: None,
         may_have_login_field: false,
         empty_session: None,

@@ -90,7 +90,7 @@ const FASTIFY: Application = Application {
         "Fastify",
         "fastify.mjs",
         Runtime::Node(
-            "fastify@5 @fastify/cookie@11 @fastify/session@11.1 connect-redis@8 ioredis@6",
+            "fastify@5 @fastify/cookie@11 @fastify/session@11.1.3 connect-redis@8 ioredis@6",
         ),
     )
 };

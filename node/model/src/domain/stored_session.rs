@@ -111,6 +111,8 @@ pub struct ValueClass {
     pub kind: ValueKind,
     /// Whether a tag field has content that did not become a tag.
     pub has_missing_tags: bool,
+    /// Whether the framework moves a login with `RENAME`, so that a deletion is never part of a move.
+    pub renames_keys: bool,
 }
 
 tagged! {

@@ -100,7 +100,8 @@ impl ServiceCall<'_> {
         // Only a session with a user has tags.
         let hides_logins = |name: &&String| {
             let state = self.state();
-            let in_sessions = state.lacks_users(name) && state.may_store_logins(name);
+            let in_sessions = (state.lacks_users(name) || state.has_unreadable_logins(name))
+                && state.may_store_logins(name);
             drop(state);
             in_sessions || self.hides_logins_in_records(name)
         };
@@ -114,8 +115,14 @@ impl ServiceCall<'_> {
             criteria.user_id.as_ref().filter(|_| !has_match(name))?;
             let path = self.guessed_name_path(name)?;
             let command = fields_command(name);
+            // Without a prefix, each record with that field would become a login.
+            let user = if self.state().non_session_counts(name).permanent > 0 {
+                format!("'PREFIX*={path}'` with the prefix of the session keys")
+            } else {
+                format!("{path}`")
+            };
             Some(format!(
-                "Curfew only guesses the users of {name}, from the field `{path}`, which may hold a username instead of an ID. If that is how you identify users, run `{command} --user {path}`. Otherwise, name the field with the ID, and repeat the revocation"
+                "Curfew only guesses the users of {name}, from the field `{path}`, which may hold a username instead of an ID. If that is how you identify users, run `{command} --user {user}. Otherwise, name the field with the ID, and repeat the revocation"
             ))
         };
         let tag_gap = |name: &str| {

@@ -32,6 +32,8 @@ pub struct StoredCounts {
     pub data: u64,
     /// Sessions whose value could not be parsed.
     pub unreadable: u64,
+    /// The values in `unreadable` that are in a session format, and have no user.
+    pub unreadable_logins: u64,
     /// Logins whose lifetime was capped by the policy.
     pub capped_logins: u64,
     /// Anonymous sessions whose lifetime was capped by the policy.
@@ -53,6 +55,7 @@ impl StoredCounts {
             with_login_field: op(self.with_login_field, other.with_login_field),
             data: op(self.data, other.data),
             unreadable: op(self.unreadable, other.unreadable),
+            unreadable_logins: op(self.unreadable_logins, other.unreadable_logins),
             capped_logins: op(self.capped_logins, other.capped_logins),
             capped_anonymous: op(self.capped_anonymous, other.capped_anonymous),
             with_revoked_key: op(self.with_revoked_key, other.with_revoked_key),
@@ -89,6 +92,10 @@ impl StoredIndex {
             with_login_field: metadata.login.is_some().into(),
             data: (!has_user && metadata.class.kind == ValueKind::Data).into(),
             unreadable: metadata.is_unreadable.into(),
+            unreadable_logins: (metadata.is_unreadable
+                && !has_user
+                && metadata.class.kind.is_session())
+            .into(),
             capped_logins: (metadata.is_capped && has_user).into(),
             capped_anonymous: (metadata.is_capped && !has_user).into(),
             with_revoked_key: metadata.reuses_revoked_key.into(),
@@ -160,6 +167,17 @@ impl State {
         self.application_stored_counts(application).with_user == 0
             && (self.application_store(application))
                 .is_none_or(|store| store.behavior.login_ended_at.is_none() && !store.has_no_logins)
+    }
+
+    /// Whether the application has sessions whose user is unreadable, and no operator has said where it is.
+    pub fn has_unreadable_logins(&self, application: &str) -> bool {
+        self.classifies_values()
+            && self
+                .application_stored_counts(application)
+                .unreadable_logins
+                > 0
+            && (self.application_store(application))
+                .is_none_or(|store| store.fields.user.is_empty() && !store.has_no_logins)
     }
 
     /// Whether any of the application's active stored sessions could be a login.

@@ -77,6 +77,9 @@ impl State {
             return false;
         };
         let key = key_record(&login);
+        if key.metadata.class.renames_keys {
+            return false;
+        }
         match last_read.filter(|_| key.writer == SessionWriter::ReadsBeforeWrite) {
             Some(index) => index == login.rev,
             None => {

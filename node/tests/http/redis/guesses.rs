@@ -116,6 +116,32 @@ fn guessed_username_fails_an_empty_revocation_until_it_is_confirmed() {
 }
 
 #[test]
+fn suggested_field_spares_the_records_that_have_it() {
+    let mut app = TestApp::new("profiles");
+    app.store(&json!({"username": "ada"}));
+    app.assert_replies(&[(r#"SET profile:7 {"username":"ada"}"#, OK)]);
+    let reason = app.fail_to_revoke(&json!({"user_id": "7"}));
+    assert!(reason.contains("--user 'PREFIX*=username'`"), "{reason}");
+}
+
+#[test]
+fn record_with_cookie_preferences_is_permanent() {
+    let mut app = TestApp::new("consent");
+    let save = r#"SET consent:7 {"user_id":7,"cookie":{"analytics":true}}"#;
+    app.assert_replies(&[(save, OK), ("TTL consent:7", ":-1")]);
+}
+
+#[test]
+fn unreadable_login_fails_a_revocation_even_if_others_are_readable() {
+    let mut app = TestApp::new("mixed-logins");
+    app.store(&json!({"passport": {"user": {"id": "ada"}}}));
+    app.store(&json!({"passport": {"user": {"login": "bob"}}}));
+    app.fail_to_revoke(&json!({"user_id": "bob"}));
+    app.set_fields(&json!({"user": ["passport.user.id", "passport.user.login"]}));
+    assert_eq!(app.revoke("bob")["revoked"], 1);
+}
+
+#[test]
 fn tag_revocation_finds_every_item_of_a_list_or_fails() {
     let mut app = TestApp::new("desk");
     let member = |org: Value| json!({"passport": {"user": {"id": 7, "org": org}}});

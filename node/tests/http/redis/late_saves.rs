@@ -374,6 +374,45 @@ fn revoked_login_cannot_change_its_key_outside_of_php() {
     wait_until("a real login succeeds", || app.redis.run(&save) == OK);
 }
 
+/// Spring's reactive repository deletes every session that it doesn't find.
+#[test]
+fn spring_can_delete_the_key_of_a_revoked_login() {
+    let mut app = TestApp::new("late-spring");
+    let key = new_key();
+    let principal = "sessionAttr:org.springframework.session.\
+        FindByIndexNameSessionRepository.PRINCIPAL_NAME_INDEX_NAME";
+    let save = format!("HSET {key} creationTime 1 maxInactiveInterval 1800 {principal} \"ada\"");
+    app.assert_replies(&[(&save, ":3")]);
+    assert_eq!(app.revoke("ada")["revoked"], 1);
+    app.assert_replies(&[(&format!("DEL {key}"), ":0")]);
+}
+
+#[test]
+fn login_that_one_transaction_deletes_and_saves_is_kept() {
+    let mut app = TestApp::new("late-replaced");
+    let key = new_key();
+    let [login, _, read] = express(&key, "ada");
+    let changed = login.replace(r#""path""#, r#""secure":true,"path""#);
+    let delete = format!("DEL {key}");
+    app.assert_replies(&[(&login, OK), ("MULTI", OK), (&delete, "+"), (&changed, "+")]);
+    app.assert_replies(&[("EXEC", "*2\r\n:1\r\n+OK\r\n")]);
+    assert!(app.redis.run(&read).contains("secure"));
+    assert_eq!(app.revoke("ada")["revoked"], 1);
+}
+
+#[test]
+fn marker_can_take_the_key_of_a_logout() {
+    let mut app = TestApp::new("late-marker");
+    let key = "session:7";
+    let [login, _, read] = express(key, "ada");
+    app.assert_replies(&[
+        (&login, OK),
+        (&format!("DEL {key}"), ":1"),
+        (&format!("SET {key} logged-out EX 60"), OK),
+        (&read, &bulk("logged-out")),
+    ]);
+}
+
 #[test]
 fn lock_on_a_revoked_session_is_released_when_its_request_exits() {
     let mut app = TestApp::new("late-lock");

@@ -31,6 +31,8 @@ use crate::{Inspection, ParseStatus, Writer};
 /// A longer list is unreadable.
 const ITEMS_MAX: usize = 1_000;
 
+const COOKIE_ATTRIBUTES: [&str; 5] = ["originalMaxAge", "maxAge", "httpOnly", "sameSite", "path"];
+
 type Mark = fn(&Fields) -> bool;
 
 /// How each framework marks a login that it has restored from a remember-me cookie.
@@ -66,6 +68,7 @@ pub(crate) fn inspect(format: Format, mut fields: Fields) -> Inspection {
         status,
         is_remembered,
         saves_once_per_read: framework == Framework::Flask,
+        renames_keys: framework == Framework::Spring,
         is_session_format: is_session_format(framework, format, &fields),
         actor: find_actor(framework, &fields),
         may_have_login_field: fields.may_have_login_field,
@@ -89,10 +92,19 @@ fn find_actor(framework: Framework, fields: &Fields) -> Option<String> {
 /// Some frameworks are detected by a serializer that caches use too, so they need one of their fields.
 fn is_session_format(framework: Framework, format: Format, fields: &Fields) -> bool {
     let has = |name| fields.has(fields.top(), name);
+    // A record can have a group with the same name, such as a user's cookie preferences.
+    let has_no_foreign_group = |name, members: &[&str]| {
+        fields.group(fields.top(), name).is_none_or(|group| {
+            fields.is_blank(Value::Group(group))
+                || members.iter().any(|member| fields.has(group, member))
+        })
+    };
     match framework {
         // Only gorilla/sessions and its relatives write gob maps of this type.
         _ if fields.are_variables || format == Format::Gob => true,
         Framework::Laravel => has("_token"),
+        Framework::Node => has_no_foreign_group("cookie", &COOKIE_ATTRIBUTES),
+        Framework::Starlette => has_no_foreign_group("__metadata__", &["created"]),
         Framework::Rack => has("_csrf_token"),
         Framework::Spring => has("maxInactiveInterval"),
         // Beaker, and Apache::Session, which LemonLDAP::NG uses.

@@ -9,7 +9,7 @@ use crate::apply::Entry;
 use crate::apply::deduplication::{CommandMeta, CommandResult};
 use crate::apply::sessions::eviction::AddedData;
 use crate::limits::RECENT_WRITE_IDS_MAX;
-use crate::queries::late_saves::key_record;
+use crate::queries::late_saves::{is_logout, key_record};
 use crate::rows::{SessionData, StoredOutcome};
 use crate::{PUT_AGE_MAX_MS, State};
 use curfew_model::command::{
@@ -20,7 +20,7 @@ use curfew_model::command::{
 use curfew_model::domain::{
     DropReason, EndCause, EndReason, ExpiryDetails, KeyMetadata, LogIndex, ProviderLink,
     RevocationDetails, Session, SessionEnd, SessionId, SessionWriter, StateLimit, StoredSessionKey,
-    TokenHash,
+    TokenHash, ValueKind,
 };
 use std::sync::Arc;
 
@@ -244,6 +244,11 @@ impl State {
         let Some(login) = self.last_login(&put.token, &put.client_id) else {
             return;
         };
+        // An application may mark the key of a logout with a value that can't be a login.
+        if put.metadata.class.kind == ValueKind::Data && login.ended.as_ref().is_some_and(is_logout)
+        {
+            return;
+        }
         if put.metadata.is_unreadable {
             put.user_id.clone_from(&login.user_id);
             put.metadata.is_provisional = login.is_provisional;

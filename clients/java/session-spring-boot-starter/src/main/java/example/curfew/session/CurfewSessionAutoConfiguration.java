@@ -23,7 +23,7 @@ import org.springframework.session.data.redis.config.annotation.SpringSessionRed
     "org.springframework.boot.webflux.autoconfigure.WebFluxAutoConfiguration",
 })
 @ConditionalOnWebApplication
-@Import({Repositories.class, RevokedReactiveSessions.class})
+@Import(Repositories.class)
 public class CurfewSessionAutoConfiguration {
     static final String BOOT_4_SESSIONS = "org.springframework.boot.session.autoconfigure.SessionAutoConfiguration";
 

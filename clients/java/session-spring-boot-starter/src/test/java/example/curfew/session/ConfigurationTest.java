@@ -8,7 +8,6 @@ import java.util.HashMap;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
-import org.springframework.aop.framework.AopProxyUtils;
 import org.springframework.boot.SpringBootVersion;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
 import org.springframework.boot.test.context.runner.ReactiveWebApplicationContextRunner;
@@ -90,7 +89,7 @@ class ConfigurationTest {
     void reactiveSessionsFollowSpringBootProperties() {
         reactive.withPropertyValues("spring.session.timeout=2h", "server.reactive.session.timeout=90",
                 PREFIX + "namespace=shop", PREFIX + "save-mode=always").run(context -> {
-                    assertThat(AopProxyUtils.getSingletonTarget(context.getBean(ReactiveRedisSessionRepository.class)))
+                    assertThat(context.getBean(ReactiveRedisSessionRepository.class))
                             .extracting("defaultMaxInactiveInterval", "namespace", "saveMode")
                             .containsExactly(Duration.ofHours(2), "shop:", SaveMode.ALWAYS);
                     assertThat(context.getBean("webSessionManager")).extracting("sessionStore.sessions")
