@@ -18,7 +18,6 @@ mod ledger;
 mod limits;
 mod lineage;
 mod load;
-mod logins;
 mod non_session;
 mod old_rules;
 mod outbox;

@@ -15,7 +15,6 @@ mod hash;
 mod import;
 mod key_conversion;
 mod list;
-mod login_field;
 mod non_session;
 mod read;
 mod reindex;

@@ -74,16 +74,13 @@ impl StoredSessions<'_> {
             fields_version,
             ..self.non_session_key(key)?
         };
-        let has_record = || {
-            let pending =
-                (self.draft).and_then(|draft| draft.borrow().has_non_session_value(key.slot));
+        let exists = || {
             let now = self.call.now();
-            pending.unwrap_or_else(|| {
-                self.call
-                    .state()
-                    .non_session_value(&key.slot, now)
-                    .is_some()
-            })
+            (self.call.state().non_session_value(&key.slot, now)).is_some()
+        };
+        let has_record = || match self.draft {
+            Some(draft) => draft.borrow_mut().has_non_session_value(key.slot, exists),
+            None => exists(),
         };
         Ok((is_declared || has_record()).then_some(key))
     }

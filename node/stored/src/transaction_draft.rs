@@ -72,6 +72,8 @@ pub(crate) struct TransactionDraft {
     pub(crate) has_moved_key: bool,
     pub(crate) keys: Vec<SessionDraft>,
     pub(crate) non_session_keys: Vec<NonSessionDraft>,
+    /// The slots in which the transaction has found no record. One that appears later is a conflict.
+    pub(crate) empty_slots: BTreeSet<TokenHash>,
     /// The first database in which the transaction used each key.
     pub(crate) databases: BTreeMap<TokenHash, u16>,
     pub(crate) non_session_writes: Vec<NonSessionWrite>,
@@ -278,7 +280,7 @@ impl TransactionDraft {
             return Ok(&self.non_session_keys[index]);
         }
         self.ensure_capacity()?;
-        let original = load()?;
+        let original = load()?.filter(|_| !self.empty_slots.contains(&slot));
         Ok(self.non_session_keys.push_mut(NonSessionDraft {
             slot,
             content: original.as_ref().map(|value| value.content.clone()),
@@ -286,12 +288,19 @@ impl TransactionDraft {
         }))
     }
 
-    /// Returns whether a non-session key has a value, or `None` if the transaction hasn't used it.
-    pub(crate) fn has_non_session_value(&self, slot: TokenHash) -> Option<bool> {
-        let key = self.non_session_keys.iter().find(|key| key.slot == slot);
+    /// Returns whether a non-session key has a value. `exists` looks in the node's state.
+    pub(crate) fn has_non_session_value(
+        &mut self,
+        slot: TokenHash,
+        exists: impl FnOnce() -> bool,
+    ) -> bool {
+        if let Some(key) = self.non_session_keys.iter().find(|key| key.slot == slot) {
+            return key.content.is_some();
+        }
         // A replay must not see the values that were created after the first run.
-        (key.is_some() || self.replay.is_some())
-            .then(|| key.is_some_and(|key| key.content.is_some()))
+        let has_value = self.replay.is_none() && !self.empty_slots.contains(&slot) && exists();
+        self.empty_slots.extend((!has_value).then_some(slot));
+        has_value
     }
 
     /// Queues a write to a non-session key, which the transaction must already have read.

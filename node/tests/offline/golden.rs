@@ -2026,6 +2026,60 @@ fn level_28_matches_golden_bytes() {
         golden_line("classes of values", &classes),
         golden_line("write with a class", &write),
     ]);
+    let field = LoginField {
+        id: LoginId([6; 16]),
+        digest: 7,
+        claims: r#"{"role":"admin"}"#.to_owned(),
+        attributes: Some(r#"{"user_agent":"curl"}"#.to_owned()),
+        factors: vec![Factor {
+            method: "pwd".to_owned(),
+            at: Timestamp(5),
+        }],
+        limits: SessionLimits::default(),
+    };
+    let save = StoreSession {
+        session_id: SessionId([0xa7; 16]),
+        token: TokenHash([0xa8; 32]),
+        user_id: Some("eve".to_owned()),
+        client_id: "shop".to_owned(),
+        lifetime: RequestedLifetime::Ms(60_000),
+        data: Blob([7].into()),
+        encrypted_key: None,
+        condition: PutCondition::Always,
+        writer: SessionWriter::Unknown,
+        last_read: 0,
+        metadata: WriteMetadata {
+            fields_version: state.fields_version("shop"),
+            tags: Some(vec!["org:42".to_owned()]),
+            details: Some(Box::new(LoginDetails {
+                actor: None,
+                field: Some(field),
+            })),
+            ..WriteMetadata::default()
+        },
+    };
+    let demotion = Operation {
+        selection: Selection {
+            tag: Some("org:42".to_owned()),
+            ..Selection::all(Reach::All)
+        },
+        action: Action::Change(SessionChange {
+            claims: Some(r#"{"role":"member"}"#.to_owned()),
+            limits: SessionLimits::default(),
+        }),
+        by: "root".to_owned(),
+        request: None,
+        replacement: None,
+    };
+    let commands = vec![
+        Command::StoreSession(save),
+        Command::StartOperation(Box::new(demotion)),
+    ];
+    lines.extend(apply_and_encode(&mut state, commands));
+    assert!(
+        state.rows().any(|(key, _)| key[0] == 45),
+        "no login was stored"
+    );
     assert_golden("level-28.txt", &lines);
 }
 
@@ -2414,7 +2468,7 @@ fn rows_match_golden_bytes() {
         )
     };
     assert!(
-        (0..=u8::MAX).filter(is_known).eq((1..=42).chain([44])),
+        (0..=u8::MAX).filter(is_known).eq((1..=42).chain([44, 45])),
         "a new row type needs a golden sample"
     );
     assert_golden("rows.txt", &lines);

@@ -8,6 +8,9 @@ pub(crate) const SPRING_CONTEXT: &str = "sessionAttr:SPRING_SECURITY_CONTEXT";
 pub(crate) const SPRING_PRINCIPAL_NAME: &str = "sessionAttr:org.springframework.session.\
     FindByIndexNameSessionRepository.PRINCIPAL_NAME_INDEX_NAME";
 
+/// The login field's name in a session, and in Spring Session's hash.
+pub(crate) const LOGIN_FIELD_NAMES: [&str; 2] = ["curfew", "sessionAttr:curfew"];
+
 pub(crate) const AUTH_JS_SESSION_PREFIX: &str = "user:session:";
 
 /// Whether a framework uses this name, at any depth.

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use crate::escapes::{unescape_java, unescape_json, unescape_pickle};
-use crate::login_field;
+use crate::field_names::LOGIN_FIELD_NAMES;
 use crate::scan::Scan;
 use crate::work_counter;
 
@@ -198,7 +198,7 @@ impl<'a, 'n> Fields<'a, 'n> {
         };
         let is_retained = text.is_some_and(|name| {
             work_counter::count(name.len());
-            self.may_have_login_field |= login_field::NAMES.map(str::as_bytes).contains(&&*name);
+            self.may_have_login_field |= LOGIN_FIELD_NAMES.map(str::as_bytes).contains(&&*name);
             self.scan.is_relevant(&name) && self.insert(group, name, value)
         });
         // PHP's msgpack marks a map with a member that has no name.

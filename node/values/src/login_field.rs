@@ -3,14 +3,13 @@
 //! Finding a user needs only strings and integers, so the parsers normally discard the rest. For this
 //! field they run again with [`Scan::exact`].
 
+use crate::field_names::LOGIN_FIELD_NAMES;
 use crate::fields::{Fields, GroupId, Shape, Value};
 use crate::formats::{Format, nested};
 use crate::frameworks::session_roots;
 use crate::scan::Scan;
 use serde_json::{Map, Value as Json};
 
-/// The field's name in a session, and in Spring Session's hash.
-pub(crate) const NAMES: [&str; 2] = ["curfew", "sessionAttr:curfew"];
 /// Far more than any valid field has.
 const FIELD_MAX_BYTES: usize = 64 << 10;
 const DEPTH_MAX: usize = 24;
@@ -28,13 +27,13 @@ pub fn extract_login_field(key: &[u8], value: &[u8]) -> Option<LoginFieldText> {
     crate::decode(value, &Scan::exact(key), |format, mut fields| {
         let roots = session_roots(format, &mut fields);
         let mut found = (roots.iter().rev())
-            .flat_map(|root| NAMES.map(|name| fields.get(*root, name)))
+            .flat_map(|root| LOGIN_FIELD_NAMES.map(|name| fields.get(*root, name)))
             .flatten();
         let field = found.find(|field| !fields.is_blank(*field))?;
         let mut converter = Converter {
             fields: &fields,
             has_php_arrays: matches!(format, Format::Php | Format::PhpString),
-            path: vec![NAMES[0].to_owned()],
+            path: vec![LOGIN_FIELD_NAMES[0].to_owned()],
             remaining_bytes: FIELD_MAX_BYTES,
             unreadable: None,
         };

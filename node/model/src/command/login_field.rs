@@ -1,4 +1,4 @@
-//! What a stored value says about its login, apart from the user. `state/src/logins.rs` has the rules.
+//! What a stored value says about its login, apart from the user. `state/src/rows/logins.rs` has the rules.
 
 use crate::domain::{Actor, Factor, LoginId, SessionLimits};
 use serde::{Deserialize, Serialize};

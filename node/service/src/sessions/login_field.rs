@@ -1,4 +1,4 @@
-//! Validates the login field, with which a stored session describes its login. `state/src/logins.rs`
+//! Validates the login field, with which a stored session describes its login. `state/src/rows/logins.rs`
 //! has the rules.
 
 use super::fields::{

@@ -3,8 +3,8 @@
 use super::operations::Candidate;
 use crate::State;
 use crate::limits::STORED_TOMBSTONE_RETENTION_MIN_MS;
-use crate::logins::Login;
 use crate::rows::OperationRecord;
+use crate::rows::logins::Login;
 use curfew_model::command::{Selection, StoreSession};
 use curfew_model::domain::{LogIndex, LoginId, Session, Timestamp};
 use std::sync::Arc;

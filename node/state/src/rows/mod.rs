@@ -4,6 +4,7 @@
 mod access;
 mod application_stores;
 mod cluster;
+pub(crate) mod logins;
 #[allow(unreachable_pub, reason = "the tagged! macro generates public items")]
 mod outcomes;
 #[allow(unreachable_pub, reason = "the tagged! macro generates public items")]
@@ -15,13 +16,13 @@ pub use application_stores::{ApplicationStore, DroppedSaves, ObservedBehavior, R
 pub(crate) use application_stores::{BulkRevocation, Exclusion, Import, KeyMigration};
 pub use cluster::ClusterMetadata;
 pub(crate) use cluster::{ClusterTime, Issuers, RetiredNode, SessionByteLimit, VoterMemory};
+use logins::Login;
 pub(crate) use outcomes::{IdempotentWrite, OutcomeRecord, StoredOutcome};
 pub(crate) use sessions::{Cutoff, CutoffScope, RetiredBrowsers, UserCutoff, Watermarks};
 pub use sessions::{OperationRecord, OperationTotals, SessionData};
 
 use super::early_expiry::EarlyExpiry;
 use super::load::LoadError;
-use super::logins::Login;
 use super::non_session::NonSessionValue;
 use super::outbox::OutboxEntry;
 use super::proposers::ProposerWindow;

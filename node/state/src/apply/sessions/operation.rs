@@ -10,8 +10,8 @@ use crate::apply::deduplication::CommandResult;
 use crate::capacity::share::Share;
 use crate::index::live_sessions::UserHash;
 use crate::limits::{OPERATIONS_MAX, OPERATIONS_WITHOUT_MEMORY_MAX, UNFINISHED_OPERATIONS_MAX};
-use crate::logins::FieldScope;
 use crate::queries::operations::SelectedPage;
+use crate::rows::logins::FieldScope;
 use crate::rows::{OperationRecord, OperationTotals, StoredOutcome};
 use crate::{State, USER_EXACT_COUNT_MAX};
 use curfew_model::command::{

@@ -7,10 +7,10 @@ use crate::apply::deduplication::CommandResult;
 use crate::apply::sessions::operation::REASON_PAST_LIMIT;
 use crate::capacity::share::Share;
 use crate::limits::{CORRECTIONS_MAX, LOGIN_KEYS_MAX};
-use crate::logins::{CarriedField, FieldScope, Login, patch_between};
 use crate::queries::late_saves::key_record;
 use crate::queries::operations::Candidate;
 use crate::rows::StoredOutcome;
+use crate::rows::logins::{CarriedField, FieldScope, Login, patch_between};
 use curfew_model::command::{Action, LoginDetails, LoginField, Rejection, StoreSession};
 use curfew_model::domain::{
     Actor, EndCause, EvictionDetails, KeyLogin, LogIndex, ProviderLink, RevocationDetails, Session,

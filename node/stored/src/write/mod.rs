@@ -1,5 +1,7 @@
 //! Stores the value under a key.
 
+mod login_field;
+
 use crate::handle::{Lifetime, StoredSessions, locked_key, wrong_application_error};
 use crate::non_session::NonSessionKey;
 use crate::requests::closed_keys::Continuation;

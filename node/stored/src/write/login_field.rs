@@ -9,7 +9,7 @@ use curfew_service::sessions::login_field::ValidField;
 impl StoredSessions<'_> {
     /// Fails if the value's field is invalid. The key's login then ends if the save would have replaced
     /// it, or if it is waiting for that field: Passport saves the user first.
-    pub(crate) async fn check_login_field(
+    pub(super) async fn check_login_field(
         self,
         put: &StoreSession,
         field: Result<ValidField, Problem>,
