@@ -13,6 +13,7 @@ mod msgpack;
 pub(crate) mod nested;
 pub(crate) mod php;
 mod pickle;
+mod scalars;
 pub(crate) mod wrapper;
 
 use crate::fields::{Fields, ROOT, Value};
