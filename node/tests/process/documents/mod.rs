@@ -30,6 +30,16 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
     ),
     ("README.md", "browser --", "it is a diagram"),
     (
+        "docs/use/login-field.md",
+        "request.session.curfew",
+        "it is part of a login handler; node/tests/http/redis/login_field.rs saves such fields",
+    ),
+    (
+        "docs/use/better-auth.md",
+        "curfew/better-auth",
+        "it needs the application's database; clients/node/test/web/better-auth.test.ts uses the plugin",
+    ),
+    (
         "docs/run/apply.md",
         "[applications.shop]",
         "node/tests/process/application_setup/apply.rs applies it",
