@@ -1,35 +1,27 @@
-/** The fake cluster's `POST /v1/sessions/data`. */
-import { apiError, checkFields, type Store } from "./store.js";
+/** The fake cluster's rules for session data that is a JSON object of strings. */
+import { apiError } from "./requests.js";
 
-interface DataRequest {
-  readonly session_token?: string;
-  readonly session_jwt?: string;
-  readonly browser_id?: string;
-  readonly expect?: Record<string, string | null>;
-  readonly clear?: boolean;
-  readonly remove?: string[];
-  readonly set?: Record<string, string>;
+export const DATA_MAX_BYTES = 65_536;
+
+export interface KeyChanges {
+  readonly clear?: boolean | null;
+  readonly remove?: readonly string[] | null;
+  readonly set?: Readonly<Record<string, string>> | null;
 }
 
-export function changeKeys(store: Store, request: DataRequest): void {
-  checkFields(request, ["session_token", "session_jwt", "browser_id", "expect", "clear", "remove", "set"]);
-  const { browser_id, expect = {}, clear, remove = [], set = {} } = request;
-  const found =
-    (request.session_token ?? request.session_jwt) == null
-      ? store.browsers.anonymous(browser_id)
-      : store.require(request);
-  store.browsers.check(browser_id);
-  const entries = parseEntries(found?.data?.bytes.toString() ?? "{}");
-  if (Object.entries(expect).some(([key, value]) => (entries.get(key) ?? null) !== value))
-    throw apiError(412, "version_mismatch", "a key has changed");
-  const kept = clear ? [] : [...entries].filter(([key]) => !remove.includes(key));
-  if (found === undefined && Object.keys(set).length === 0) return;
-  const bytes = Buffer.from(JSON.stringify({ ...Object.fromEntries(kept), ...set }));
-  if (found === undefined) store.start({ browser_id: browser_id ?? null, data: bytes.toString("base64") });
-  else store.putData(found, bytes);
+/** Returns the data with the changes. */
+export function applyKeyChanges(data: Buffer | undefined, { clear, remove, set }: KeyChanges): Buffer {
+  const kept = clear ? [] : [...parseEntries(data)].filter(([key]) => remove?.includes(key) !== true);
+  return checkDataSize(Buffer.from(JSON.stringify({ ...Object.fromEntries(kept), ...set })));
 }
 
-function parseEntries(text: string): Map<string, unknown> {
+export function checkDataSize(data: Buffer): Buffer {
+  if (data.length > DATA_MAX_BYTES) throw apiError(413, "body_too_large", "the data exceeds session_data_max_bytes");
+  return data;
+}
+
+export function parseEntries(data: Buffer | undefined): Map<string, unknown> {
+  const text = data?.length ? data.toString() : "{}";
   try {
     const entries = Object.entries(JSON.parse(text) as object);
     if (text.trimStart().startsWith("{") && entries.every(([, value]) => typeof value === "string"))

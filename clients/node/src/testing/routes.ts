@@ -8,20 +8,14 @@ import type { FakeRequest } from "../fake-cluster-hook.js";
 import { isSessionId } from "../verifier/tokens/jwt.js";
 import { readJwt } from "../web/identity/jwt.js";
 import { checkStepUp } from "../web/step-up.js";
-import { changeKeys } from "./data.js";
+import { applyKeyChanges, parseEntries, type KeyChanges } from "./data.js";
 import type { Feed } from "./feed.js";
 import { matches } from "./operations.js";
 import type { SessionRecord } from "./record.js";
-import {
-  applyMaxAge,
-  checkClaims,
-  checkFields,
-  checkLimits,
-  mergeClaims,
-  unsupportedError,
-  apiError,
-  type Store,
-} from "./store.js";
+import { apiError, checkFields, unsupportedError } from "./requests.js";
+import { applyMaxAge, checkClaims, checkLimits, mergeClaims, type Store } from "./store.js";
+
+type DataRequest = AuthenticateRequest & KeyChanges & { readonly expect?: Record<string, string | null> };
 
 const SELECTOR_FIELDS = ["user_id", "tag", "except_session_id", "all_applications"];
 
@@ -69,6 +63,8 @@ function route(
     case "POST /v1/sessions/data":
       changeKeys(store, body);
       return null;
+    case "POST /v1/sessions/data/read":
+      return readKeys(store, body);
     case "POST /v1/sessions/revoke":
       return revoke(store, body, scope);
     case "POST /v1/sessions/change":
@@ -140,10 +136,7 @@ function authenticate(store: Store, feed: Feed, request: AuthenticateRequest): o
     "with_data",
     "browser_id",
   ]);
-  const isForBrowser = request.session_token == null && request.session_jwt == null && request.browser_id != null;
-  const record = store.require(
-    isForBrowser ? { session_token: store.browsers.anonymous(request.browser_id)?.token ?? "" } : request,
-  );
+  const record = requirePresented(store, request);
   const unchanged = record.rotation && echoJwt(record, request.session_jwt ?? "");
   const stepUp = { acr: request.required_acr ?? undefined, maxAgeSeconds: request.max_factor_age_seconds ?? undefined };
   if (record.session.user_id !== null) checkStepUp(readJwt(feed.sign(record)).claims, stepUp, Date.now);
@@ -158,6 +151,41 @@ function authenticate(store: Store, feed: Feed, request: AuthenticateRequest): o
     ...(unchanged ?? withJwt(feed, record)),
     ...(data && { data: data.bytes.toString("base64"), data_version: data.version }),
   };
+}
+
+/** Returns the credential's session, or else the browser's anonymous session. */
+function requirePresented(store: Store, request: AuthenticateRequest): SessionRecord {
+  if ((request.session_token ?? request.session_jwt) != null) return store.require(request);
+  if (request.browser_id == null)
+    throw apiError(400, "invalid_field", "send session_token, session_jwt, or browser_id");
+  return store.require({ session_token: store.browsers.anonymous(request.browser_id)?.token ?? "" });
+}
+
+function readKeys(store: Store, request: AuthenticateRequest): object {
+  checkFields(request, ["session_token", "session_jwt", "browser_id", "touch"]);
+  const { session, data } = requirePresented(store, request);
+  return {
+    session_id: session.session_id,
+    provisional_user_id: session.provisional_user_id,
+    expires_in_seconds: Math.ceil((Date.parse(session.expires_at) - Date.now()) / 1000),
+    cookie_lifetime: session.attributes.cookie_lifetime,
+    values: Object.fromEntries(parseEntries(data?.bytes)),
+  };
+}
+
+function changeKeys(store: Store, request: DataRequest): void {
+  checkFields(request, ["session_token", "session_jwt", "browser_id", "expect", "clear", "remove", "set"]);
+  const { browser_id, expect = {}, set } = request;
+  const found =
+    (request.session_token ?? request.session_jwt) == null
+      ? store.browsers.anonymous(browser_id)
+      : store.require(request);
+  store.browsers.check(browser_id);
+  const entries = parseEntries(found?.data?.bytes);
+  if (Object.entries(expect).some(([key, value]) => (entries.get(key) ?? null) !== value))
+    throw apiError(412, "version_mismatch", "a key has changed");
+  if (found !== undefined) store.putData(found, applyKeyChanges(found.data?.bytes, request));
+  else if (set && Object.keys(set).length > 0) store.start({ browser_id: browser_id ?? null, data_changes: { set } });
 }
 
 /** A rotating session's JWT is validated but never renewed. */

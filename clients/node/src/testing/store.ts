@@ -16,9 +16,11 @@ import { isRefreshToken } from "../web/cookies/session-cookie.js";
 import { peekClaims } from "../web/identity/jwt.js";
 import { NEW_LOGIN_REASON } from "../web/identity/rejection-cache.js";
 import { Browsers } from "./browsers.js";
+import { applyKeyChanges, checkDataSize, DATA_MAX_BYTES, type KeyChanges } from "./data.js";
 import type { Feed } from "./feed.js";
 import { matches, Operations } from "./operations.js";
 import type { SessionRecord } from "./record.js";
+import { apiError, checkFields, unsupportedError } from "./requests.js";
 import { Rotation } from "./rotation.js";
 
 const SESSIONS_MAX = 100_000;
@@ -27,7 +29,6 @@ const ANONYMOUS_TTL_SECONDS = 14 * 86_400;
 const CLAIMS_MAX_BYTES = 4096;
 const TAGS_MAX = 16;
 const TAG_MAX_BYTES = 128;
-const DATA_MAX_BYTES = 65_536;
 /** Must exceed the JWT lifetime. */
 const REVOCATION_RETENTION_MS = 3_600_000;
 const RESERVED_CLAIMS =
@@ -48,6 +49,7 @@ const START_FIELDS = [
   "id_token",
   "rotation",
   "data",
+  "data_changes",
   "visitor_token",
   "session_token",
   "sessions_per_user_max",
@@ -165,7 +167,10 @@ export class Store {
     });
   }
 
-  start(request: StartRequest & { replaces_token?: string | null }, scope: RequestScope | null = null): SessionRecord {
+  start(
+    request: StartRequest & { replaces_token?: string | null; data_changes?: KeyChanges | null },
+    scope: RequestScope | null = null,
+  ): SessionRecord {
     checkFields(request, START_FIELDS);
     checkSelector(request, LOGIN_CRITERIA);
     if (request.id_token != null && request.user_id == null)
@@ -247,9 +252,11 @@ export class Store {
     const withoutBrowser = request.inherit_data
       ? (anonymous ?? inherited(presented) ?? supplied)
       : (supplied ?? anonymous);
-    const data =
+    const initial =
       (request.browser_id == null ? withoutBrowser : (supplied ?? inherited(presented ?? anonymous ?? browser.source)))
         ?.data ?? null;
+    const changes = request.data_changes;
+    const data = changes ? { bytes: applyKeyChanges(initial?.bytes, changes), version: 1 } : initial;
     for (const other of [replaced ?? [], anonymous ?? [], browser.replaced].flat()) {
       if (other.session.user_id === null && other !== replaced) this.#sessions.delete(other.session.session_id);
       else this.revoke(other, NEW_LOGIN_REASON);
@@ -330,8 +337,7 @@ export class Store {
   }
 
   putData(record: SessionRecord, bytes: Buffer): void {
-    if (bytes.length > DATA_MAX_BYTES) throw apiError(413, "body_too_large", "the body exceeds session_data_max_bytes");
-    record.data = { bytes, version: (record.data?.version ?? 0) + 1 };
+    record.data = { bytes: checkDataSize(bytes), version: (record.data?.version ?? 0) + 1 };
   }
 
   revoke({ session }: SessionRecord, reason: string | null): void {
@@ -357,21 +363,6 @@ export class Store {
     this.operations.clear();
     this.#feed.publish({ scope: "all", revBelow: ++this.index, retentionMs: REVOCATION_RETENTION_MS });
   }
-}
-
-export function apiError(status: number, code: string, detail: string, isReplaced?: boolean | null): RequestRefused {
-  return new RequestRefused(detail, { code, status, isReplaced });
-}
-
-export function unsupportedError(feature: string): RequestRefused {
-  return apiError(501, "not_in_stand_in", `the fake cluster in curfew/testing has no ${feature}`);
-}
-
-/** If the fake ignored a field, a test could pass here but fail against a real node. */
-export function checkFields(request: object, known: readonly string[]): void {
-  const unknown = Object.entries(request).find(([name, value]) => value != null && !known.includes(name));
-  if (unknown !== undefined)
-    throw unsupportedError(`field ${unknown[0]} in this request; it supports ${known.join(", ")}`);
 }
 
 export function checkClaims(claims: JsonObject | null | undefined): JsonObject | null | undefined {

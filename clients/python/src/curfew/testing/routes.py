@@ -87,7 +87,7 @@ class Routes:
 
     def start_session(self, members: dict[str, Any], audience: str | None) -> Record:
         """Validates the fields and stores the session."""
-        _validate_fields(members, [*StartRequest.__annotations__, "user_id", "replaces_token"])
+        _validate_fields(members, [*StartRequest.__annotations__, "user_id", "replaces_token", "data_changes"])
         check_id_token(members)
         check_selector(members, LOGIN_CRITERIA)
         if "id_token" in members and "user_id" not in members:
@@ -160,11 +160,7 @@ class Routes:
             session["claims"] = members["claims"]
         record = Record(session, self.store.index, "audience" in members, members.get("idle_timeout_seconds"))
         record.browser_id = browser_id
-        source = self._replace_sessions(members, session)
-        if source and (inherits or "data" not in members):
-            record.data, record.data_version = source.data, source.data_version
-        elif "data" in members:
-            record.data, record.data_version = data, 1
+        self._replace_sessions(members, record, data)
         record.rev = self.store.index
         record.issue_token(members.get("session_token"))
         record.touch()
@@ -186,8 +182,9 @@ class Routes:
             fields |= {name: min(change[name], fields.get(name, math.inf)) for name in change.keys() & _LIMITS}
         return _check_objects(fields)
 
-    def _replace_sessions(self, members: dict[str, Any], session: dict[str, Any]) -> Record | None:
-        """Ends the sessions that a new one replaces, and returns the one whose data it takes."""
+    def _replace_sessions(self, members: dict[str, Any], record: Record, data: bytes) -> None:
+        """Gives a new session its data, and then ends the sessions that it replaces."""
+        session = record.session
         browser_id, token = members.get("browser_id"), members.get("replaces_token")
         previous = self.store.find({"session_token": token})
         presented = previous if previous and previous.is_active else None
@@ -198,13 +195,18 @@ class Routes:
             source = presented or visitor or source
         else:
             source = visitor or (presented if members.get("inherit_data") else None)
+        is_own = source and source.session["user_id"] in (None, session["user_id"]) and "actor" not in source.session
+        if source and is_own and (members.get("inherit_data") or "data" not in members):
+            record.data, record.data_version = source.data, min(source.data_version, 1)
+        elif "data" in members:
+            record.data, record.data_version = data, 1
+        if "data_changes" in members:
+            record.data, record.data_version = _apply_key_changes(record.data, members["data_changes"]), 1
         for other in filter(None, (visitor, *replaced)):
             if other.session["user_id"] is None:
                 self.store.records.pop(other.session["session_id"], None)
         self.store.end([previous] if previous else self.store.find_by_replaced_token(token or ""), REPLACED)
         self.store.end([other for other in replaced if other.session["user_id"] is not None], REPLACED)
-        is_own = source and source.session["user_id"] in (None, session["user_id"]) and "actor" not in source.session
-        return source if is_own else None
 
     def _start(self, request: RouteRequest) -> Any:
         record = self.start_session(request.members, request.audience)
@@ -226,8 +228,7 @@ class Routes:
 
     def _authenticate(self, request: RouteRequest) -> Any:
         fields = _validate_fields(request.members, AuthenticateRequest.__annotations__)
-        anonymous = None if _has_credential(fields) else self._browsers.anonymous(fields.get("browser_id"))
-        record = anonymous or self._find_active_session(fields)
+        record = self._find_presented_session(fields)
         if record.rotation:
             self._require_current(record, fields["session_jwt"])
         guard = Guard(fields.get("required_acr"), fields.get("max_factor_age_seconds"))
@@ -332,6 +333,19 @@ class Routes:
         record.data = request.body
         record.data_version += 1
 
+    def _read_keys(self, request: RouteRequest) -> Any:
+        fields = _validate_fields(request.members, ["session_token", "session_jwt", "browser_id", "touch"])
+        record = self._find_presented_session(fields)
+        if fields.get("touch") is not False:
+            record.touch()
+        session = record.to_json()
+        return {
+            **{name: session[name] for name in session.keys() & {"session_id", "provisional_user_id"}},
+            **{name: value for name, value in session["attributes"].items() if name == "cookie_lifetime"},
+            "expires_in_seconds": math.ceil(parse_timestamp(session["expires_at"]) - time.time()),
+            "values": _parse_entries(record.data),
+        }
+
     def _change_keys(self, request: RouteRequest) -> None:
         allowed = ["session_token", "session_jwt", "browser_id", "expect", "clear", "remove", "set"]
         fields = _validate_fields(request.members, allowed)
@@ -341,14 +355,11 @@ class Routes:
         entries = _parse_entries(record.data if record else b"")
         if any(entries.get(key) != value for key, value in fields.get("expect", {}).items()):
             raise _problem(412, "version_mismatch", "a key has changed")
-        removed = entries if fields.get("clear") else fields.get("remove", ())
-        entries = {key: text for key, text in entries.items() if key not in removed} | fields.get("set", {})
-        data = _check_size(json.dumps(entries, ensure_ascii=False, separators=(",", ":")).encode())
         if record is not None:
-            record.data = data
+            record.data = _apply_key_changes(record.data, fields)
             record.data_version += 1
-        elif entries:
-            self.start_session({"browser_id": browser_id, "data": base64.b64encode(data).decode()}, request.audience)
+        elif fields.get("set"):
+            self.start_session({"browser_id": browser_id, "data_changes": {"set": fields["set"]}}, request.audience)
 
     def _revoke(self, request: RouteRequest) -> Any:
         fields = _validate_fields(request.members, RevokeRequest.__annotations__)
@@ -440,6 +451,11 @@ class Routes:
             raise _problem(409, "session_ended", "the session has ended")
         return record
 
+    def _find_presented_session(self, fields: dict[str, Any]) -> Record:
+        """Returns the credential's session, or else the browser's anonymous session."""
+        anonymous = None if _has_credential(fields) else self._browsers.anonymous(fields.get("browser_id"))
+        return anonymous or self._find_active_session(fields)
+
     def _find_active_session(self, credential: dict[str, Any]) -> Record:
         if is_refresh_token(credential.get("session_token")):
             raise _problem(401, "token_invalid", "a refresh token is not a session token")
@@ -456,6 +472,7 @@ _ROUTES = {
     "POST /v1/sessions": Routes._start,
     "POST /v1/sessions/authenticate": Routes._authenticate,
     "POST /v1/sessions/data": Routes._change_keys,
+    "POST /v1/sessions/data/read": Routes._read_keys,
     "POST /v1/sessions/refresh": Routes._refresh,
     "POST /v1/sessions/revoke": Routes._revoke,
     "POST /v1/sessions/change": Routes._change_sessions,
@@ -527,6 +544,12 @@ def _is_tag(tag: object) -> bool:
         and len(tag.encode()) <= TAG_MAX_BYTES
         and bool(re.fullmatch("[^\x00-\x1f\x7f-\x9f]+", tag))
     )
+
+
+def _apply_key_changes(data: bytes, changes: dict[str, Any]) -> bytes:
+    entries = {} if changes.get("clear") else _parse_entries(data)
+    kept = {key: text for key, text in entries.items() if key not in (changes.get("remove") or ())}
+    return _check_size(encode_value(kept | (changes.get("set") or {})).encode())
 
 
 def _parse_entries(data: bytes) -> dict[str, str]:
