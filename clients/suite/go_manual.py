@@ -14,7 +14,7 @@ from servers import ROOT, Nodes, Server, free_ports, run, run_checks
 from wire import Exchange, until
 
 HTTP_PORT, GRPC_PORT = next(_ports := free_ports()), next(_ports)
-TEXT = (ROOT / "docs/use/go.md").read_text() + (ROOT / "clients/go/README.md").read_text()
+TEXT = (ROOT / "docs/use/go.md").read_text()
 PAGE = TEXT.replace(":8080", f":{HTTP_PORT}").replace(":9090", f":{GRPC_PORT}")
 
 

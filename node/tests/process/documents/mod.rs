@@ -6,7 +6,6 @@
 
 mod curl_examples;
 mod markdown;
-mod rust;
 mod sandbox;
 mod tours;
 
@@ -19,7 +18,7 @@ use test_support::repository::{pages, root};
 
 const CONCURRENT_PAGES: usize = 2;
 
-const REQUIRED_PROGRAMS: &[&str] = &["bash", "curl", "openssl"];
+const REQUIRED_PROGRAMS: &[&str] = &["bash", "curl", "jq", "openssl"];
 
 /// Commands and code blocks to skip, as (page, substring, reason).
 const NOT_RUN: &[(&str, &str, &str)] = &[
@@ -28,7 +27,6 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "cargo test --workspace",
         "scripts/verify runs it",
     ),
-    ("README.md", "browser --", "it is a diagram"),
     (
         "docs/use/login-field.md",
         "request.session.curfew",
@@ -103,11 +101,6 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "docs/run/backup.md",
         "AWS_ACCESS_KEY_ID",
         "the environment of the next command",
-    ),
-    (
-        "docs/run/cluster.md",
-        "# Ctrl-C when the cluster is ready",
-        "scripts/test service runs it",
     ),
     (
         "docs/run/cluster.md",
@@ -320,10 +313,13 @@ const OTHER_TESTS: &[(&str, &str)] = &[
 /// Pages that start their own nodes. All others begin with a running three-node cluster.
 const PAGES_THAT_START_NODES: &[&str] = &[
     "README.md",
-    "docs/getting-started.md",
     "docs/run/node.md",
     "docs/run/cluster.md",
+    CLUSTER_SETUP_PAGE,
 ];
+
+/// The page whose commands form that cluster.
+const CLUSTER_SETUP_PAGE: &str = "docs/reference/membership.md";
 
 /// Prerequisites to run before a section, as (page, heading, commands).
 const SETUP_COMMANDS: &[(&str, &str, &str)] = &[
@@ -347,23 +343,6 @@ const SETUP_COMMANDS: &[(&str, &str, &str)] = &[
         "docs/run/backup.md",
         "Restore one file",
         "rm -rf curfew-data  # machines 1, 2 and 3",
-    ),
-    (
-        "docs/run/cluster.md",
-        "Form a cluster from configuration files",
-        "rm -rf curfew-data  # machines 1, 2 and 3",
-    ),
-    (
-        "docs/run/cluster.md",
-        "Nodes that joined with an invitation",
-        "rm -rf curfew-data  # machines 1, 2, 3 and 4
-         curfew serve --config curfew.toml  # machines 1, 2 and 3",
-    ),
-    (
-        "docs/run/cluster.md",
-        "Nodes with a static configuration",
-        "rm -rf curfew-data  # machine 3
-         curfew serve --config curfew.toml  # machine 3",
     ),
     (
         "docs/run/secrets.md",
@@ -468,7 +447,6 @@ fn check_sections(page: &str, sections: Vec<Section>, sandbox: &mut Sandbox) -> 
             let result = match &*block.language {
                 "sh" => sandbox.run(&block.text, blocks.next_if(|next| next.is_output())),
                 "toml" => sandbox.configure(&block.text),
-                "rust" => rust::check(&block.text),
                 _ if block.is_output() => sandbox.expect_output(block),
                 _ => Err("This test cannot check this language.".to_owned()),
             };
@@ -501,11 +479,8 @@ fn check_page(page: &str) -> Result<(), String> {
     }
     let mut sandbox = Sandbox::new();
     if !PAGES_THAT_START_NODES.contains(&page) {
-        let page = "docs/run/cluster.md";
-        let mut cluster_setup = self::runnable_sections("docs/run/cluster.md");
-        cluster_setup
-            .retain(|section| section.heading == "Form a cluster from configuration files");
-        check_sections(page, cluster_setup, &mut sandbox)?;
+        let cluster_setup = runnable_sections(CLUSTER_SETUP_PAGE);
+        check_sections(CLUSTER_SETUP_PAGE, cluster_setup, &mut sandbox)?;
     }
     check_sections(page, sections, &mut sandbox)
 }
