@@ -65,10 +65,7 @@ case "$1 ${2:-}" in
 "api-keys reset-root" | "completions "* | "config "* | "join "* | "man "* | "recover "* | "restore "* | "serve "*) ;;
 "doctor "*) export CURFEW_ADMIN_URL="http://$MACHINE:7401" ;;
 "health "*) default --admin-url "http://$MACHINE:7401" ;;
-"verifier "*)
-    default --node "http://$MACHINE:7400"
-    default --listen "$MACHINE:7404"
-    ;;
+"verifier "*) default --listen "$MACHINE:7404" ;;
 *)
     default --url "http://$MACHINE:7400"
     default --admin-url "http://$MACHINE:7401"
