@@ -115,6 +115,7 @@ def record_sessions(recorder: Recorder) -> None:
         "GET /v1/sessions/{session_id}/explain",
         "POST /v1/sessions/explain",
         "POST /v1/batch",
+        "POST /v1/sessions/data/read",
     )
     recorder.send("POST", f"{API}/v1/sessions", {"user_id": "grace", "tags": ["org:acme"]})
     recorder.record("GET /v1/sessions", "POST /v1/sessions/change")

@@ -33,8 +33,6 @@ class Overlap:
                 return "the user logs in before the slow page saves"
             if self.meanwhile == "reload" and configuration.has("keeps-key") and configuration.file == "express.mjs":
                 return "the logout keeps the key, and another page reads it"
-        elif self.slow_steps == "wait renew" and self.meanwhile == "reload" and configuration.has("cached_db"):
-            return "another page reads the empty session, which a real login would then delete"
         elif seconds > QUARANTINE_SECONDS:
             saves_new_key = self.slow_steps == "renew wait" and not configuration.is_php
             is_reread = self.meanwhile == "reload" and configuration.has("cached_db")

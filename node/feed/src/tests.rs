@@ -196,6 +196,7 @@ fn start_command(session_id: SessionId) -> Command {
         max_age_ms: None,
         request: None,
         sessions_per_user_tag: None,
+        data_changes: None,
     })
 }
 

@@ -93,6 +93,7 @@ impl ServiceCall<'_> {
             max_age_ms: None,
             request: None,
             sessions_per_user_tag: None,
+            data_changes: None,
         };
         self.audit
             .set_target(Some(format!("session_id {}", start.session_id)), None);

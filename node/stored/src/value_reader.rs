@@ -122,9 +122,14 @@ impl ValueReader {
         key: &[u8],
         parsed: &ParsedValue,
     ) -> bool {
-        parsed.inspection.user.is_none()
+        let Inspection {
+            user,
+            is_session_format,
+            has_weak_marks,
+            ..
+        } = &parsed.inspection;
+        (*has_weak_marks && parsed.field.is_none() || user.is_none() && !is_session_format)
             && parsed.link.is_none()
-            && !parsed.inspection.is_session_format
             && !patterns.has_exception_for(key)
     }
 

@@ -256,6 +256,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("GET", "/v1/sessions/{session_id}/explain"),
     ("POST", "/v1/sessions/explain"),
     ("POST", "/v1/batch"),
+    ("POST", "/v1/sessions/data/read"),
     ("GET", "/v1/devices"),
     ("POST", "/v1/devices/end"),
     ("GET", "/.well-known/jwks.json"),

@@ -238,6 +238,7 @@ pub(crate) fn start(n: u8, user: &str) -> Start {
         max_age_ms: None,
         request: None,
         sessions_per_user_tag: None,
+        data_changes: None,
     }
 }
 
@@ -1968,6 +1969,11 @@ fn level_28_matches_golden_bytes() {
             tags,
             sessions_per_user_max: Some(1),
             sessions_per_user_tag: Some("org:42".to_owned()),
+            data_changes: Some(Box::new(KeyChanges {
+                clear: true,
+                remove: vec!["nonce".to_owned()],
+                set: [("needsCode".to_owned(), "true".to_owned())].into(),
+            })),
             request: Some(RequestGuard {
                 id: [9; 16],
                 after: 3,
@@ -2016,6 +2022,7 @@ fn level_28_matches_golden_bytes() {
             has_missing_tags: kind == ValueKind::Session,
             renames_keys: kind == ValueKind::GuessedName,
         },
+        may_be_copied: kind == ValueKind::Session,
         ..KeyMetadata::default()
     });
     let write = WriteMetadata {

@@ -54,6 +54,8 @@ pub struct Inspection {
     pub is_remembered: bool,
     /// Whether the value has the marks of a session library, which caches and records lack.
     pub is_session_format: bool,
+    /// Whether those marks are ones that a record could have too, and no path has found a user.
+    pub has_weak_marks: bool,
     /// Whether the framework follows each read with at most one save.
     pub saves_once_per_read: bool,
     /// Whether the framework changes a session's key with `RENAME`.
@@ -126,6 +128,7 @@ fn inspect_with_scan(value: &[u8], scan: &Scan) -> Inspection {
         status,
         is_remembered: false,
         is_session_format: false,
+        has_weak_marks: false,
         saves_once_per_read: false,
         renames_keys: false,
         actor: None,

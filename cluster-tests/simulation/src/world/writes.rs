@@ -353,6 +353,7 @@ pub(super) fn build_start(node: &Node, call: CallNumber, params: NewSession) -> 
             started_at: None,
         }),
         sessions_per_user_tag: None,
+        data_changes: None,
     }
 }
 

@@ -19,6 +19,7 @@ fn covered_items(entry_point: EntryPoint) -> &'static [&'static str] {
             "routes/sessions/authenticate.rs",
             "routes/sessions/update.rs",
             "routes/sessions/data.rs",
+            "routes/sessions/keyed_data.rs",
             "routes/sessions/operations/",
             "routes/sessions/revoke/",
             "routes/sessions/revoke_response.rs",

@@ -530,6 +530,7 @@ pub(crate) fn start_session_command(data: Option<Blob>) -> Command {
         max_age_ms: None,
         request: None,
         sessions_per_user_tag: None,
+        data_changes: None,
     })
 }
 

@@ -40,7 +40,10 @@ impl Call {
     /// limit.
     pub(crate) async fn body_with_data(&mut self, field: &str) -> Result<JsonObject, Problem> {
         let body = self.body().await;
-        let data_len = body.as_ref().map_or(0, |body| body.string_len(field));
+        let data_len = match &body {
+            Ok(body) if body.has_field("data_changes") => self.body.len(),
+            body => body.as_ref().map_or(0, |body| body.string_len(field)),
+        };
         let max = self.shared.settings.body_max_bytes;
         if self.body.len().saturating_sub(data_len) > max {
             return Err(too_large(max));

@@ -27,7 +27,11 @@ use std::sync::OnceLock;
 
 const CALLS_MAX: usize = 64;
 /// The routes that pages call. They respond promptly, and with JSON or nothing.
-const PATHS: [&str; 2] = ["/v1/sessions/authenticate", "/v1/sessions/data"];
+const PATHS: [&str; 3] = [
+    "/v1/sessions/authenticate",
+    "/v1/sessions/data",
+    "/v1/sessions/data/read",
+];
 /// The headers that can differ between calls. Those that identify the client can't.
 const HEADERS: [&str; 7] = [
     "idempotency-key",
@@ -53,7 +57,7 @@ pub(crate) struct BatchRequest<Body = Map<String, Value>> {
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "BatchedRequest")]
 struct BatchedRequest<Body> {
-    /// `/v1/sessions/authenticate` or `/v1/sessions/data`.
+    /// `/v1/sessions/authenticate`, `/v1/sessions/data`, or `/v1/sessions/data/read`.
     path: String,
     /// Headers to add to those of the batch: `Idempotency-Key`, `Curfew-Position`, `Curfew-Request`,
     /// `Curfew-After`, `Curfew-Started`, `traceparent`, and `X-Request-Id`. The batch's own

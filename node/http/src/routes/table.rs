@@ -43,8 +43,9 @@ use super::oauth::endpoints::{IntrospectionResponse, Metadata};
 use super::revocations::{AckRequest, AckResponse, RevocationList};
 use super::sessions::{
     self, AuthenticateRequest, ChangeRequest, ChangeSessionsRequest, DataRequest, DeviceList,
-    EndDevicesRequest, EndRequest, ExplainRequest, ExplainResponse, RefreshRequest, RevokeRequest,
-    RevokeResponse, SessionPage, SessionResponse, SessionsChanged, StartRequest,
+    EndDevicesRequest, EndRequest, ExplainRequest, ExplainResponse, KeysResponse, ReadKeysRequest,
+    RefreshRequest, RevokeRequest, RevokeResponse, SessionPage, SessionResponse, SessionsChanged,
+    StartRequest,
 };
 use super::{admin, ca, console, oauth, openapi, providers};
 use super::{forward_auth, revocations};
@@ -128,7 +129,7 @@ routes! {
             takes StartRequest, up to StandardPlusData, returns 201 SessionResponse<'static>,
             or [UserIdInvalid ClaimsTooLarge AttributesTooLarge DataTooLarge AuthenticationTooOld
                 AbovePolicyCap SessionLimit TokenTaken LoggedOut BrowserLoggedOut SigningKeysUnavailable TokenInvalid TokenExpired
-                SessionNotFound SessionRevoked SessionExpired SessionChanged Superseded];
+                SessionNotFound SessionRevoked SessionExpired SessionChanged Superseded Conflict];
 
         /// Validates a credential and returns its session and a fresh JWT.
         ///
@@ -190,10 +191,19 @@ routes! {
             => read::<sessions::ExplainSession>,
             takes ExplainRequest, returns 200 ExplainResponse<'static>, or [UnknownSession];
 
+        /// Returns the session's keys and values, without a JWT. The node first checks with a quorum, so
+        /// the response includes writes through other nodes.
+        ///
+        /// If the data is not a JSON object, the node returns 409 `conflict`.
+        "Read keys in session data": POST "/v1/sessions/data/read" API Needs(SessionsRead), Read, []
+            => sessions::read_keys,
+            takes ReadKeysRequest, returns 200 KeysResponse<'static>,
+            or [TokenInvalid SessionNotFound SessionRevoked SessionExpired SessionChanged JwtTooOld Conflict];
+
         /// Sets or removes keys without overwriting the changes of concurrent requests.
         ///
         /// The session's data must be a JSON object whose values are strings; otherwise, the node
-        /// returns 409 `conflict`. To read it, authenticate with `with_data`.
+        /// returns 409 `conflict`.
         "Change keys in session data": POST "/v1/sessions/data" API Needs(SessionsWrite), Write, []
             => write::<sessions::ChangeData>,
             takes DataRequest, up to KeyChanges, returns 204,
@@ -1110,6 +1120,7 @@ mod tests {
             "/v1/sessions/authenticate",
             "/v1/sessions/refresh",
             "/v1/sessions/explain",
+            "/v1/sessions/data/read",
             "/v1/batch",
             "/v1/revocations/ack",
             "/oauth2/introspect",

@@ -80,7 +80,7 @@ pub(crate) const LEVELS: &[(u32, &str)] = &[
         28,
         "writes that include overlapping changes, changes that wait for room, logins in flight \
          during a revocation of an application, session limits for one tag, late saves that are \
-         dropped only on evidence, rebased transactions, the login field",
+         dropped only on evidence, rebased transactions, the login field, logins that change keys",
     ),
 ];
 

@@ -7,6 +7,7 @@ mod configuration;
 mod counter;
 mod float;
 mod hash;
+mod key_changes;
 mod lifetime;
 mod login_field;
 mod non_session;
@@ -19,6 +20,7 @@ pub use configuration::*;
 pub use counter::*;
 pub use float::Float;
 pub use hash::*;
+pub use key_changes::*;
 pub use lifetime::*;
 pub use login_field::*;
 pub use non_session::*;
@@ -345,6 +347,9 @@ pub struct Start {
     /// Confines `sessions_per_user_max` to this application's sessions that have this tag.
     #[serde(with = "Since::<28>")]
     pub sessions_per_user_tag: Option<String>,
+    /// Applied to the data that the session starts with.
+    #[serde(with = "Since::<28>")]
+    pub data_changes: Option<Box<KeyChanges>>,
 }
 
 /// The restrictions of the API key that requested a login.

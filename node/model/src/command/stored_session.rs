@@ -187,14 +187,15 @@ pub struct ClosedKey {
 
 tagged! {
     /// What is known about the request that closed a key. Only entries of level 27 have a kind other
-    /// than `Ordinary`.
+    /// than `Ordinary` and `Late`.
     #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
     pub enum CloseKind {
         #[default]
         1 => Ordinary,
         /// It brought the login from another key.
         2 => Moved,
-        /// The login had ended since the request read it.
+        /// The login had ended since the request read it. Without a user, a revocation had begun since
+        /// the request found the key empty.
         3 => Late,
         /// It removed the user, or it found the login ended and deleted its session, as a login page does.
         4 => Ended,

@@ -86,6 +86,10 @@ pub struct KeyMetadata {
     pub class: ValueClass,
     #[serde(with = "Since::<28>")]
     pub login: Option<KeyLogin>,
+    /// Whether a login with a database copy was the first value of its key. Django first saves an empty
+    /// session when it logs a visitor in, but not when it copies a login to a new key.
+    #[serde(with = "Since::<28>")]
+    pub may_be_copied: bool,
 }
 
 /// A hash of a login field's `login_id`, its application, and the person who has logged in.

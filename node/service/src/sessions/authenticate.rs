@@ -26,11 +26,12 @@ pub struct AuthenticateParams {
     pub extend_ms: Option<u64>,
     pub step_up: StepUp,
     pub with_data: bool,
+    pub with_jwt: bool,
 }
 
 pub struct Authentication {
     pub session: Arc<Session>,
-    /// `None` for an anonymous or provisional session.
+    /// `None` for an anonymous or provisional session, or unless it was requested.
     pub jwt: Option<MintedJwt>,
     pub data: Option<SessionData>,
     /// When the credential expires, assuming that its session stays active.
@@ -73,8 +74,7 @@ impl ServiceCall<'_> {
             validated.session = session;
             extension = Some(new_extension);
         }
-        let result =
-            touch_and_issue_jwt(self.service, validated, &params.credential, &verified).await;
+        let result = touch_and_issue_jwt(self.service, validated, params, &verified).await;
         let result = result.and_then(|(session, jwt)| {
             // Extending or touching the session may have raced with a step-up, whose factors the
             // replaced credential must not gain.
@@ -196,17 +196,17 @@ pub fn read_session_data(
 async fn touch_and_issue_jwt(
     service: &Service,
     validated: ValidatedSession,
-    credential: &SessionCredential,
+    params: &AuthenticateParams,
     verified: &VerifiedCredential,
 ) -> Result<(Arc<Session>, Option<MintedJwt>), ActorError> {
     let session = service
         .actors
         .touch(&validated.session, validated.validated_at)
         .await?;
-    if session.authenticated_user().is_none() {
+    if !params.with_jwt || session.authenticated_user().is_none() {
         return Ok((session, None));
     }
-    let existing_jwt = presented_jwt(credential, verified);
+    let existing_jwt = presented_jwt(&params.credential, verified);
     let issued_jwt = match existing_jwt {
         // Otherwise a stolen JWT could renew itself forever, bypassing reuse detection.
         Some(PresentedJwt { jwt, claims }) if session.rotation.is_some() => MintedJwt {

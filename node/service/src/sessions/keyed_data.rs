@@ -14,56 +14,45 @@ use crate::error::{Kind, Problem, problems};
 use crate::scope::ApiScope;
 use crate::sessions::authenticate::credential_error;
 use crate::write::AppliedWrite;
-use curfew_model::command::{Command, Outcome, PutData, Rejection};
+use curfew_model::command::{
+    Command, KeyChanges, KeyedData, Outcome, PutData, Rejection, ValueError,
+};
 use curfew_model::domain::{Blob, Session};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A write starts over if another request has just created or ended the anonymous session.
 const ANONYMOUS_ATTEMPTS_MAX: usize = 4;
-const NO_KEYS: &[u8] = b"{}";
 
-/// Changes that take effect together, in the order of these fields.
-#[derive(Default)]
-pub struct KeyChanges {
+/// Changes to keys, and their condition.
+pub struct KeyUpdate {
     /// The value that each key must have. `None` means that the key must be absent.
     pub expect: BTreeMap<String, Option<String>>,
-    pub clear: bool,
-    pub remove: Vec<String>,
-    pub set: BTreeMap<String, String>,
+    pub changes: KeyChanges,
 }
 
-impl KeyChanges {
+impl KeyUpdate {
     fn apply_to(&self, old: &[u8], max_bytes: u64) -> Result<Blob, Problem> {
-        let mut entries: BTreeMap<String, String> = match old {
-            [] => BTreeMap::new(),
-            _ => serde_json::from_slice(old).map_err(|_| other_format())?,
-        };
-        if (self.expect.iter()).any(|(key, value)| entries.get(key) != value.as_ref()) {
+        let old = KeyedData::decode(old).map_err(data_error)?;
+        if (self.expect.iter()).any(|(key, value)| old.entries.get(key) != value.as_ref()) {
             let detail = "a key doesn't have the expected value; read the data again, then retry";
             return Err(Problem::new(Kind::VersionMismatch, detail));
         }
-        if self.clear {
-            entries.clear();
-        }
-        for key in &self.remove {
-            entries.remove(key);
-        }
-        entries.extend(self.set.clone());
-        let new = serde_json::to_vec(&entries).expect("strings always serialize");
-        // If the limit has been lowered, reject only changes that grow the data.
-        if new.len() as u64 > max_bytes && new.len() > old.len() {
-            let detail = format!(
-                "the data would be {} bytes, but session_data_max_bytes allows only {max_bytes}",
-                new.len()
-            );
-            return Err(Problem::new(Kind::BodyTooLarge, detail));
-        }
-        Ok(Blob(new.into()))
+        old.change(&self.changes, max_bytes).map_err(data_error)
     }
 }
 
-fn other_format() -> Problem {
+pub(super) fn data_error(error: ValueError) -> Problem {
+    let ValueError::TooLarge((bytes, max)) = error else {
+        return other_format();
+    };
+    let detail =
+        format!("the data would be {bytes} bytes, but session_data_max_bytes allows only {max}");
+    Problem::new(Kind::BodyTooLarge, detail)
+}
+
+/// The error for session data that doesn't have keys.
+pub fn other_format() -> Problem {
     let detail = "the session's data is not a JSON object of strings; replace it with PUT /v1/sessions/{session_id}/data";
     Problem::new(Kind::Conflict, detail)
 }
@@ -79,10 +68,10 @@ impl ServiceCall<'_> {
         self,
         credential: Option<&SessionCredential>,
         browser: Option<BrowserId>,
-        changes: &Arc<KeyChanges>,
+        update: &Arc<KeyUpdate>,
     ) -> Result<AppliedWrite, Problem> {
         self.caller.require_scope(ApiScope::SessionsWrite)?;
-        if !changes.expect.is_empty() {
+        if !update.expect.is_empty() {
             self.caller.require_scope(ApiScope::SessionsRead)?;
         }
         self.ensure_within_deadline()?;
@@ -90,7 +79,7 @@ impl ServiceCall<'_> {
             let missing =
                 || Problem::invalid_field("send session_token, session_jwt, or browser_id");
             return self
-                .change_anonymous_keys(browser.ok_or_else(missing)?, changes)
+                .change_anonymous_keys(browser.ok_or_else(missing)?, update)
                 .await;
         };
         let verified = credential.verify(self.service).await?;
@@ -105,16 +94,16 @@ impl ServiceCall<'_> {
             result.map_err(problems::from_rejection)?;
         }
         let needs_token = matches!(verified, VerifiedCredential::Token(_));
-        self.queue_changes(&session, needs_token, changes).await
+        self.queue_changes(&session, needs_token, update).await
     }
 
     async fn change_anonymous_keys(
         self,
         id: BrowserId,
-        changes: &Arc<KeyChanges>,
+        update: &Arc<KeyUpdate>,
     ) -> Result<AppliedWrite, Problem> {
         let browser = self.browser_hash(id);
-        if changes.set.is_empty() {
+        if update.changes.set.is_empty() {
             // Such a write creates no session, so the log wouldn't reveal that this node is behind.
             self.catch_up().await?;
         }
@@ -122,11 +111,11 @@ impl ServiceCall<'_> {
             let found = self.state().anonymous_session(browser, self.now());
             let result = match found {
                 Some(session) => match self.service.actors.touch(&session, self.now()).await {
-                    Ok(_) => self.queue_changes(&session, false, changes).await,
+                    Ok(_) => self.queue_changes(&session, false, update).await,
                     Err(ActorError::SessionEnded) => continue,
                     Err(error) => Err(error.into()),
                 },
-                None => self.start_anonymous(id, changes).await,
+                None => self.start_anonymous(id, update).await,
             };
             match result {
                 Err(problem) if problem.is_token_in_use() || has_ended(&problem) => {}
@@ -139,11 +128,11 @@ impl ServiceCall<'_> {
     async fn start_anonymous(
         self,
         id: BrowserId,
-        changes: &KeyChanges,
+        update: &KeyUpdate,
     ) -> Result<AppliedWrite, Problem> {
         let context = StartContext::current(self.service)?;
-        let data = changes.apply_to(NO_KEYS, context.policy.session_data_max_bytes)?;
-        if changes.set.is_empty() {
+        let data = update.apply_to(&[], context.policy.session_data_max_bytes)?;
+        if update.changes.set.is_empty() {
             return Ok(AppliedWrite::at_index(self.service.cluster.last_applied()));
         }
         let session = NewSession {
@@ -161,12 +150,12 @@ impl ServiceCall<'_> {
         self,
         session: &Arc<Session>,
         needs_token: bool,
-        changes: &Arc<KeyChanges>,
+        update: &Arc<KeyUpdate>,
     ) -> Result<AppliedWrite, Problem> {
         if session.stored_key.is_some() {
             return Err(other_format());
         }
-        let (service, changes, token) = (self.service.clone(), changes.clone(), session.token);
+        let (service, update, token) = (self.service.clone(), update.clone(), session.token);
         let build = move |current: &Session| {
             if needs_token && current.token != token {
                 return Err(unknown_credential().with_replaced(true));
@@ -178,11 +167,11 @@ impl ServiceCall<'_> {
                     state.policy().session_data_max_bytes,
                 )
             };
-            let old_bytes = old.as_ref().map_or(NO_KEYS, |old| &old.data.0);
+            let old_bytes = old.as_ref().map_or(&[][..], |old| &old.data.0);
             Ok(Command::PutData(PutData {
                 session_id: current.id,
                 expected_version: Some(old.as_ref().map_or(0, |old| old.version)),
-                data: changes.apply_to(old_bytes, max_bytes)?,
+                data: update.apply_to(old_bytes, max_bytes)?,
             }))
         };
         let applied = self.propose_update(session, None, build).await?;

@@ -4,6 +4,7 @@
 use super::browser::BrowserId;
 use super::fields::policy_cap_error;
 use super::impersonation::NewActor;
+use super::keyed_data::data_error;
 use super::selector::SessionSelector;
 use crate::actors::AuditKind;
 use crate::call::ServiceCall;
@@ -16,8 +17,8 @@ use crate::service::Service;
 use crate::write::AppliedWrite;
 use curfew_crypto::tokens::{JwtContent, MintedJwt, hash_session_secret};
 use curfew_model::command::{
-    Command, ImpersonationRequest, LoginRestrictions, Outcome, PreviousLogin, Rejection,
-    RequestGuard, Start,
+    Command, ImpersonationRequest, KeyChanges, LoginRestrictions, Outcome, PreviousLogin,
+    Rejection, RequestGuard, Start,
 };
 use curfew_model::domain::{Blob, Factor, Policy, Session, SessionStatus, Timestamp, TokenHash};
 use curfew_platform::random;
@@ -43,6 +44,8 @@ pub struct NewSession {
     /// The ID token of the user's login at an identity provider.
     pub id_token: Option<String>,
     pub data: Option<Blob>,
+    /// Applied to `data`, or to the data that the session inherits.
+    pub data_changes: Option<KeyChanges>,
     /// If `None`, the policy's default at the time the session starts.
     pub ttl_ms: Option<u64>,
     /// If `None`, the policy's default at the time the session starts.
@@ -139,6 +142,9 @@ impl ServiceCall<'_> {
             }
             Outcome::Rejected(Rejection::AlreadyInUse) if generated_token.is_none() => {
                 return Err(token_taken_error());
+            }
+            Outcome::Rejected(Rejection::BadValue(error)) => {
+                return Err(data_error(error).mark_final());
             }
             _ => {}
         }
@@ -298,6 +304,7 @@ fn build_start_command(
         max_age_ms: request.max_age_ms,
         request: request.request,
         sessions_per_user_tag: request.sessions_per_user_tag,
+        data_changes: request.data_changes.map(Box::new),
     }
 }
 

@@ -5,6 +5,7 @@
 
 use super::late_saves::{LateSave, is_logout, key_record};
 use super::operations::Candidate;
+use crate::index::live_sessions::UserHash;
 use crate::rows::OperationRecord;
 use crate::{REQUEST_DURATION_MAX_MS, State};
 use curfew_model::command::{Action, LISTED_SESSIONS_MAX, PutCondition, StoreSession};
@@ -85,13 +86,34 @@ impl State {
             None => {
                 // A real login reads its key first. If that finds nothing, most frameworks then ignore
                 // the key, but Django finds an empty session in place of its database's copy.
-                let is_explained =
-                    key.was_read && (key.writer.may_reuse_keys() || key.metadata.copy.is_some());
+                let is_explained = key.was_read
+                    && (key.writer.may_reuse_keys() || key.metadata.copy.is_some())
+                    && !self.was_just_copied(&login, revoked_at, now);
                 !is_explained
                     && now.ms_since(revoked_at) < REQUEST_DURATION_MAX_MS
                     && (self.session_by_token(token)).is_some_and(|newest| newest.rev == login.rev)
             }
         }
+    }
+
+    /// Whether the revoked login's user has just appeared under a new key without a login page.
+    fn was_just_copied(&self, login: &Session, revoked_at: Timestamp, now: Timestamp) -> bool {
+        let user = UserHash::for_user(login.user_id.as_deref());
+        (self.active_user_sessions(user, login.rev, now).rev())
+            .take_while(|new| {
+                new.started_at >= revoked_at && now.ms_since(new.started_at) < KEY_CHANGE_MAX_MS
+            })
+            .any(|new| {
+                (&new.user_id, &new.client_id) == (&login.user_id, &login.client_id)
+                    && key_record(&new).metadata.may_be_copied
+            })
+    }
+
+    /// Whether a revocation of a user, or of many sessions, has begun at this index or later.
+    pub fn has_revoked_since(&self, index: LogIndex) -> bool {
+        (self.tables.operations.values().rev())
+            .take_while(|record| record.index >= index)
+            .any(|record| matches!(record.action, Action::Revoke(_)))
     }
 
     /// Checks a save that would start a login.

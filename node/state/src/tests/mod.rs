@@ -208,6 +208,7 @@ fn start(user: &str, n: u8) -> Start {
         max_age_ms: None,
         request: None,
         sessions_per_user_tag: None,
+        data_changes: None,
     }
 }
 

@@ -110,5 +110,6 @@ fn start(number: u64) -> Command {
         max_age_ms: None,
         request: None,
         sessions_per_user_tag: None,
+        data_changes: None,
     })
 }

@@ -1,9 +1,10 @@
-//! Finds the PHP login whose maximum age and limits a new key inherits.
+//! Finds the PHP login whose maximum age and limits a new key inherits, and the revocation that it
+//! may have missed.
 //!
 //! `session_regenerate_id()` deletes or saves the old key, reconnects, reads the new key, and saves
 //! it when the request ends. Nothing but the user and the timing connects the two keys, and the second
 //! connection may reach a different node. Every node therefore learns about closed keys from the log,
-//! if their logins have such limits.
+//! if their logins have such limits or a revocation has overlapped their requests.
 
 use crate::requests::recent_reads::Read;
 use curfew_model::command::{CloseKind, ClosedKey};
@@ -27,6 +28,8 @@ struct Close {
     owner: u64,
     rev: LogIndex,
     is_deleted: bool,
+    /// Whether a revocation began between the request's read of its empty key and the deletion.
+    is_late: bool,
 }
 
 /// The keys that PHP requests have recently closed, in log order.
@@ -43,7 +46,8 @@ pub(crate) struct Continuation {
 
 impl ClosedKeys {
     pub(crate) fn push(&self, index: LogIndex, key: &ClosedKey, now: BootTime) {
-        if key.kind != CloseKind::Ordinary {
+        let is_late = key.kind == CloseKind::Late && key.user_id.is_none();
+        if key.kind != CloseKind::Ordinary && !is_late {
             return;
         }
         let mut closed = self.0.lock();
@@ -58,7 +62,20 @@ impl ClosedKeys {
             owner: hash_owner(&key.application, key.user_id.as_deref()),
             rev: key.rev,
             is_deleted: key.is_deleted,
+            is_late,
         });
+    }
+
+    /// Returns the index at which the request that found its new key empty may have found an earlier
+    /// key empty, if a revocation has begun since. Otherwise, returns the index of `opened`.
+    pub(crate) fn first_read(&self, application: &str, opened: Read) -> LogIndex {
+        let anonymous = hash_owner(application, None);
+        let closed = self.0.lock();
+        let end = closed.partition_point(|close| close.index < opened.index);
+        (closed.range(..end).rev())
+            .take_while(|close| opened.at.ms_since(close.at) <= RECONNECT_MAX_MS)
+            .filter(|close| close.is_late && close.owner == anonymous)
+            .fold(opened.index, |first, close| first.min(close.rev))
     }
 
     /// Finds the login that this user closed just before `opened` found the new key empty.

@@ -43,18 +43,23 @@ impl StoredSessions<'_> {
     }
 
     /// Announces the deletion of a key that this connection found empty. That is how a browser's first
-    /// request logs in.
+    /// request logs in, and how a request changes its ID for the second time.
     pub(crate) async fn announce_empty_key(self, read: Read) {
-        if self.call.state().policy().session_max_age_ms.is_some() {
-            let page = ClosedKey {
-                application: self.application().to_owned(),
-                user_id: None,
-                rev: read.index,
-                is_deleted: true,
-                kind: CloseKind::Ordinary,
-            };
-            Box::pin(self.announce(page)).await;
-        }
+        let kind = match self.call.state() {
+            state if state.drops_only_on_evidence() && state.has_revoked_since(read.index) => {
+                CloseKind::Late
+            }
+            state if state.policy().session_max_age_ms.is_some() => CloseKind::Ordinary,
+            _ => return,
+        };
+        let page = ClosedKey {
+            application: self.application().to_owned(),
+            user_id: None,
+            rev: read.index,
+            is_deleted: true,
+            kind,
+        };
+        Box::pin(self.announce(page)).await;
     }
 
     /// The client's command has succeeded, so a failure is only logged.
@@ -87,7 +92,10 @@ impl StoredSessions<'_> {
                 (login.index, login.index)
             }
             Some(_) => return None,
-            None => (0, read?.index),
+            None => (
+                0,
+                (self.store.closed_keys).first_read(self.application(), read?),
+            ),
         };
         Some(MovedLogin {
             rev,

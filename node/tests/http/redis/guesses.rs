@@ -127,8 +127,17 @@ fn suggested_field_spares_the_records_that_have_it() {
 #[test]
 fn record_with_cookie_preferences_is_permanent() {
     let mut app = TestApp::new("consent");
-    let save = r#"SET consent:7 {"user_id":7,"cookie":{"analytics":true}}"#;
-    app.assert_replies(&[(save, OK), ("TTL consent:7", ":-1")]);
+    app.store(&json!({"passport": {"user": "ada"}}));
+    for record in [
+        r#"{"user_id":7,"cookie":{"analytics":true}}"#,
+        r#"{"user_id":7,"cookie":{}}"#,
+        r#"{"user_id":7,"cookie":{"path":"/shop"}}"#,
+        r#"{"_user_id":"7","theme":"dark"}"#,
+    ] {
+        app.assert_replies(&[(&format!("SET consent:7 {record}"), OK)]);
+        assert_eq!(app.revoke("7")["revoked"], 0, "{record}");
+        app.assert_replies(&[("TTL consent:7", ":-1")]);
+    }
 }
 
 #[test]

@@ -128,6 +128,41 @@ fn django_finds_an_empty_session_instead_of_its_database_copy() {
 }
 
 #[test]
+fn django_cannot_copy_a_revoked_login_to_a_new_key() {
+    let mut app = TestApp::new("late-cycle-key");
+    let key = || format!(":1:django.contrib.sessions.cached_db{}", new_key());
+    let save = |key: &str, user| format!(r#"SET {key} {{"_auth_user_id":"{user}"}} EX 600"#);
+    // A login page stores an empty session first, and `cycle_key` stores the login at once.
+    for (user, is_login_page) in [("7", true), ("8", false)] {
+        let (old, new) = (key(), key());
+        app.assert_replies(&[(&save(&old, user), OK)]);
+        app.revoke(user);
+        app.assert_replies(&[(&format!("GET {old}"), &bulk("{ }"))]);
+        if is_login_page {
+            app.assert_replies(&[(&format!("SET {new} {{}} EX 600"), OK)]);
+        }
+        let reply = if is_login_page { ":0" } else { REFUSED };
+        app.assert_replies(&[(&save(&new, user), OK), (&format!("DEL {old}"), reply)]);
+    }
+}
+
+#[test]
+fn revocation_reaches_a_php_request_that_changes_its_id_twice() {
+    let mut app = TestApp::new("late-twice");
+    let (login, bystander) = (php_login(1, ""), php_login(2, ""));
+    let (first, second, third) = (app.log_in(&login), new_key(), new_key());
+    assert_eq!(app.page(&first, &login), OK);
+    let mut request = app.open(&second);
+    app.revoke("1");
+    assert_eq!(request.call(&["DEL", &second]), ":0\r\n");
+    let reply = app.page(&third, &login);
+    assert!(reply.starts_with(REFUSED), "{reply}");
+    assert!(!app.has(&third));
+    app.log_in(&bystander);
+    wait_until("the user can log in", || app.page(&new_key(), &login) == OK);
+}
+
+#[test]
 fn logout_spares_another_device_that_regenerates_its_id() {
     let mut app = TestApp::new("late-spares-device");
     let login = php_login(1, "");

@@ -14,13 +14,21 @@ fn change(node: HttpNode, body: &Value) -> HttpResponse {
     node.post("/v1/sessions/data", body)
 }
 
+fn read_keys(node: HttpNode, body: &Value) -> HttpResponse {
+    node.post("/v1/sessions/data/read", body)
+}
+
+/// Returns the keys, which both routes must agree on.
 fn read(node: HttpNode, mut body: Value) -> Value {
+    let values = read_keys(node, &body).expect(200, "").body["values"].take();
     body["with_data"] = json!(true);
     let data = node
         .authenticate(&body)
         .expect(200, "")
         .json_string("/data");
-    serde_json::from_slice(&STANDARD.decode(data).unwrap()).unwrap()
+    let data: Value = serde_json::from_slice(&STANDARD.decode(data).unwrap()).unwrap();
+    assert_eq!(data, values);
+    data
 }
 
 fn is_replaced(node: HttpNode, token: &str, code: &str) -> bool {
@@ -65,6 +73,62 @@ fn cart_moves_to_the_login_and_ends_with_the_logout() {
         &json!({"session_token": session.token, "clear": true}),
     )
     .expect(401, "session_revoked");
+}
+
+#[test]
+fn login_changes_inherited_keys_in_its_own_entry() {
+    let (node, id) = (node(), browser("restricted"));
+    let visit = json!({"browser_id": id, "set": {"cart": "tea", "nonce": "1"}});
+    change(node, &visit).expect(204, "");
+    let login =
+        |changes| json!({"user_id": "browser-code", "browser_id": id, "data_changes": changes});
+    let too_large = login(json!({"set": {"note": "x".repeat(data_max_bytes(node))}}));
+    node.post("/v1/sessions", &too_large)
+        .expect(413, "body_too_large");
+    assert_eq!(read(node, json!({"browser_id": id})), visit["set"]);
+
+    let changes = json!({"set": {"needsCode": "true"}, "remove": ["nonce"]});
+    let session = node.create_session_with(&login(changes));
+    let credential = json!({"session_token": session.token, "with_data": true});
+    assert_eq!(node.authenticate(&credential).body["data_version"], 1);
+    assert_eq!(
+        read(node, json!({"session_token": session.token})),
+        json!({"cart": "tea", "needsCode": "true"})
+    );
+    let session = node.create_session_with(&login(json!({"clear": true, "set": {"a": "1"}})));
+    let values = read(node, json!({"session_token": session.token}));
+    assert_eq!(values, json!({"a": "1"}));
+}
+
+fn data_max_bytes(node: HttpNode) -> usize {
+    let policy = node.get("/admin/v1/policy").body;
+    policy["policy"]["session_data_max_bytes"].as_u64().unwrap() as usize
+}
+
+#[test]
+fn read_of_keys_returns_no_credential_and_only_for_an_active_session() {
+    let node = node();
+    let attributes = json!({"cookie_lifetime": "browser", "user_agent": "Firefox"});
+    let login = json!({"user_id": "browser-reader", "attributes": attributes, "ttl_seconds": 600});
+    let session = node.create_session_with(&login);
+    let credential = json!({"session_token": session.token});
+    let mut body = read_keys(node, &credential).expect(200, "").body;
+    assert!((1..=600).contains(&body["expires_in_seconds"].take().as_u64().unwrap()));
+    let expected = json!({
+        "session_id": session.id, "expires_in_seconds": null, "cookie_lifetime": "browser", "values": {},
+    });
+    assert_eq!(body, expected);
+    node.post("/v1/sessions/revoke", &credential)
+        .expect(200, "");
+    for touch in [true, false] {
+        read_keys(node, &json!({"session_jwt": session.jwt, "touch": touch}))
+            .expect(401, "session_revoked");
+    }
+    read_keys(node, &json!({})).expect(400, "invalid_field");
+
+    let opaque = json!({"user_id": "browser-reader", "data": STANDARD.encode("cart=42")});
+    let session = node.create_session_with(&opaque);
+    read_keys(node, &json!({"session_token": session.token})).expect(409, "conflict");
 }
 
 #[test]

@@ -281,6 +281,7 @@ impl Generator<'_> {
             max_age_ms: self.limits().max_age_ms,
             request: self.request_guard(),
             sessions_per_user_tag: None,
+            data_changes: None,
         }
     }
 

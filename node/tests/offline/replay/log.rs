@@ -892,5 +892,6 @@ fn start(user: u8, id: u8, token: u8, ttl_ms: Option<u64>, idle_timeout_ms: Opti
         max_age_ms: None,
         request: None,
         sessions_per_user_tag: None,
+        data_changes: None,
     }
 }

@@ -31,7 +31,8 @@ use crate::{Inspection, ParseStatus, Writer};
 /// A longer list is unreadable.
 const ITEMS_MAX: usize = 1_000;
 
-const COOKIE_ATTRIBUTES: [&str; 5] = ["originalMaxAge", "maxAge", "httpOnly", "sameSite", "path"];
+/// Every Node.js session library writes one of these into its `cookie` object.
+const COOKIE_ATTRIBUTES: [&str; 4] = ["originalMaxAge", "maxAge", "httpOnly", "sameSite"];
 
 type Mark = fn(&Fields) -> bool;
 
@@ -53,8 +54,9 @@ pub(crate) fn inspect(format: Format, mut fields: Fields) -> Inspection {
         Framework::Actix => rust::read_actix_id,
         _ => Lookup::id,
     };
-    let user = path_resolver::find(&fields, &roots, read_id)
-        .or_else(|| find_unambiguous_login(framework, format, &fields));
+    let configured = path_resolver::find(&fields, &roots, read_id);
+    let is_configured = configured != Lookup::Absent;
+    let user = configured.or_else(|| find_unambiguous_login(framework, format, &fields));
     let status = match user {
         Lookup::Unreadable => ParseStatus::Unreadable,
         Lookup::Absent if fields.is_incomplete() => ParseStatus::Unreadable,
@@ -64,6 +66,7 @@ pub(crate) fn inspect(format: Format, mut fields: Fields) -> Inspection {
         && (REMEMBER_ME_MARKS.iter()).any(|(owner, is_set)| *owner == framework && is_set(&fields));
     Inspection {
         writer: classify_writer(framework, format, &fields, &user),
+        has_weak_marks: !is_configured && has_weak_marks(framework, &fields, &user),
         user: user.into_option(),
         status,
         is_remembered,
@@ -103,7 +106,10 @@ fn is_session_format(framework: Framework, format: Format, fields: &Fields) -> b
         // Only gorilla/sessions and its relatives write gob maps of this type.
         _ if fields.are_variables || format == Format::Gob => true,
         Framework::Laravel => has("_token"),
-        Framework::Node => has_no_foreign_group("cookie", &COOKIE_ATTRIBUTES),
+        Framework::Node => {
+            has_no_foreign_group("cookie", &COOKIE_ATTRIBUTES)
+                || has_no_foreign_group("cookie", &["path"])
+        }
         Framework::Starlette => has_no_foreign_group("__metadata__", &["created"]),
         Framework::Rack => has("_csrf_token"),
         Framework::Spring => has("maxInactiveInterval"),
@@ -111,6 +117,20 @@ fn is_session_format(framework: Framework, format: Format, fields: &Fields) -> b
         Framework::NoBuiltInLogin | Framework::Other => has("_accessed_time") || has("_session_id"),
         Framework::Php => false,
         _ => true,
+    }
+}
+
+/// Whether the value lacks fields that its framework always writes.
+fn has_weak_marks(framework: Framework, fields: &Fields, user: &Lookup) -> bool {
+    let lacks_all = |group, names: &[&str]| !names.iter().any(|name| fields.has(group, name));
+    match framework {
+        Framework::Node => {
+            let cookie = fields.group(fields.top(), "cookie");
+            *user == Lookup::Absent
+                && cookie.is_some_and(|cookie| lacks_all(cookie, &COOKIE_ATTRIBUTES))
+        }
+        Framework::Flask => lacks_all(fields.top(), &["_fresh", "_permanent"]),
+        _ => false,
     }
 }
 

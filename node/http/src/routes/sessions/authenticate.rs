@@ -94,6 +94,7 @@ async fn authenticate_browser(
         extend_ms: None,
         step_up: StepUp::default(),
         with_data: body.with_data == Some(true),
+        with_jwt: true,
     };
     authenticate_uncached(call, &request).await
 }
@@ -208,7 +209,7 @@ fn find_cached(call: &Call, credential: &SessionCredential) -> Option<Arc<Cached
         .then_some(entry)
 }
 
-fn json_response(body: Bytes) -> HttpResponse {
+pub(super) fn json_response(body: Bytes) -> HttpResponse {
     HttpResponse::Ok()
         .content_type(HeaderValue::from_static("application/json"))
         .body(body)
@@ -285,6 +286,7 @@ fn validate_request(body: AuthenticateRequest) -> Result<AuthenticateParams, Pro
     Ok(AuthenticateParams {
         level: consistency(&body),
         with_data: body.with_data.unwrap_or(false),
+        with_jwt: true,
         credential: parse_credential(body.session_token, body.session_jwt)?,
         extend_ms,
         step_up,

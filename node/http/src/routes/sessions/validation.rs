@@ -2,6 +2,7 @@
 
 use super::data_encoding;
 use super::impersonation::ActorRequest;
+use super::keyed_data::DataChanges;
 use curfew_crypto::tokens::RefreshToken;
 use curfew_model::domain::{Acr, Factor, Policy, TAGS_MAX, Timestamp, TokenHash, check_user_id};
 use curfew_service::credential::SessionCredential;
@@ -116,6 +117,7 @@ pub(crate) fn validate_create_request(
             .data
             .map(|text| data_encoding::decode("data", &text, policy))
             .transpose()?,
+        data_changes: request.data_changes.map(Into::into),
         ttl_ms: validate_lifetime(
             "ttl_seconds",
             request.ttl_seconds,
@@ -284,6 +286,10 @@ pub struct StartRequest<Object = Map<String, Value>> {
     /// `session_data_max_bytes`.
     #[schemars(extend("contentEncoding" = "base64"))]
     pub data: Option<String>,
+    /// Changes keys of the data that the session starts with, including inherited data. No node ever
+    /// serves the login without these changes, so use them for a value that restricts it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data_changes: Option<DataChanges>,
     /// A staff member who impersonates the user in order to see what the user sees. Your
     /// application decides who is allowed to do this. Every response for the session includes
     /// `actor`. The session's JWTs contain the staff member's user ID as `act.sub` (RFC 8693), so

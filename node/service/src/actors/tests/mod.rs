@@ -287,6 +287,7 @@ fn start_command(number: u64, idle_timeout_ms: Option<u64>) -> Start {
         max_age_ms: None,
         request: None,
         sessions_per_user_tag: None,
+        data_changes: None,
     }
 }
 

@@ -12,7 +12,7 @@ use crate::queries::operations::Candidate;
 use crate::rows::StoredOutcome;
 use crate::{FACTORS_MAX, Resource, State, TOMBSTONE_RETENTION_MIN_MS, TOUCHES_MAX};
 use curfew_model::command::{
-    Event, Extend, Outcome, Patch, Rejection, SessionChange, Start, Touch,
+    Event, Extend, KeyedData, Outcome, Patch, Rejection, SessionChange, Start, Touch,
 };
 use curfew_model::domain::{
     Blob, ChangeScope, EndCause, EndReason, EvictionDetails, LogIndex, Revocation,
@@ -52,7 +52,7 @@ impl State {
         let previous = ends_both
             .then(|| self.find_previous_login(entry, &start))
             .flatten();
-        let (mut replaced, data) =
+        let (mut replaced, mut data) =
             match self.enter_browser(entry, &start, previous.as_ref(), anonymous.as_ref())? {
                 Some(login) => (login.replaced, login.data),
                 None => (
@@ -60,6 +60,12 @@ impl State {
                     self.initial_data(&start, anonymous.as_deref(), previous.as_deref()),
                 ),
             };
+        if let Some(changes) = start.data_changes.take() {
+            let old = data.filter(|_| !changes.clear);
+            let changed = KeyedData::decode(old.as_ref().map_or(&[], |old| &old.0))
+                .and_then(|old| old.change(&changes, self.policy().session_data_max_bytes));
+            data = Some(changed.map_err(Rejection::BadValue)?);
+        }
         let added = AddedData {
             bytes: data.as_ref().map_or(0, |data| data.0.len()),
             owner: anonymous.as_ref().map(|anonymous| anonymous.rev),

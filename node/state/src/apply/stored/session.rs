@@ -465,6 +465,7 @@ impl State {
             max_age_ms: None,
             request: None,
             sessions_per_user_tag: None,
+            data_changes: None,
         };
         let key = StoredSessionKey {
             writer: put.writer,
@@ -485,6 +486,9 @@ impl State {
                 copy: put.metadata.copy,
                 unsaved_reads: put.metadata.saves_once_per_read.then_some(0),
                 class: put.metadata.class,
+                may_be_copied: put.metadata.copy.is_some()
+                    && replaced.is_none()
+                    && self.drops_only_on_evidence(),
                 ..KeyMetadata::default()
             },
         };
