@@ -27,14 +27,25 @@ enum Framework {
     Express,
     Flask,
     FastApi,
+    DjangoCache,
+    DjangoCachedDb,
 }
 
 impl Framework {
+    const ALL: [Self; 5] = [
+        Self::Express,
+        Self::Flask,
+        Self::FastApi,
+        Self::DjangoCache,
+        Self::DjangoCachedDb,
+    ];
+
     fn name(self) -> &'static str {
         match self {
             Self::Express => "Express",
             Self::Flask => "Flask",
             Self::FastApi => "FastAPI",
+            Self::DjangoCache | Self::DjangoCachedDb => "Django",
         }
     }
 
@@ -43,6 +54,8 @@ impl Framework {
             Self::Express => "connect-redis",
             Self::Flask => "Flask-Session",
             Self::FastApi => "starsessions",
+            Self::DjangoCache => "Redis cache engine",
+            Self::DjangoCachedDb => "cached_db",
         }
     }
 
@@ -56,6 +69,9 @@ impl Framework {
             Self::FastApi => {
                 r#"exec "$PACKAGES/pages-python/bin/uvicorn" --no-access-log --port "$PORT" fastapi_pages:app"#
             }
+            Self::DjangoCache | Self::DjangoCachedDb => {
+                r#"TMPDIR="$HOME" exec "$PACKAGES/pages-python/bin/gunicorn" --threads 8 --keep-alive 30 --bind "127.0.0.1:$PORT" django_pages:app"#
+            }
         }
     }
 }
@@ -65,7 +81,7 @@ pub(super) fn measure(bench: &Bench<'_>) -> Result<Vec<ReportLine>, BenchError> 
     child_process::require("redis-server", "redis-server")?;
     prepare()?;
     let mut lines = Vec::new();
-    for framework in [Framework::Express, Framework::Flask, Framework::FastApi] {
+    for framework in Framework::ALL {
         let nodes = BenchCluster::launch(bench.options, 3);
         let comparison = Comparison {
             bench,
@@ -108,10 +124,21 @@ struct Comparison<'a> {
 impl Comparison<'_> {
     fn measure(&self) -> Result<Vec<ReportLine>, BenchError> {
         let own = self.start("object")?.log_in(SMALL_LOGIN)?;
-        let peer = self.start("redis")?.log_in(SMALL_LOGIN)?;
-        let login_only = self.start("login")?.with_cookies_of(&own);
-        let mut lines = Vec::from(self.measure_user_pages(&login_only, &peer)?);
-        drop(login_only);
+        let baseline = match self.framework {
+            Framework::DjangoCachedDb => "cached_db",
+            _ => "redis",
+        };
+        let peer = self.start(baseline)?.log_in(SMALL_LOGIN)?;
+        let mut lines = match self.framework {
+            // The engine has no mode without the session object.
+            Framework::DjangoCache | Framework::DjangoCachedDb => {
+                vec![self.measure_page("needs only the user", "/user", [&own, &peer])?]
+            }
+            _ => {
+                let login_only = self.start("login")?.with_cookies_of(&own);
+                Vec::from(self.measure_user_pages(&login_only, &peer)?)
+            }
+        };
         lines.push(self.measure_page("reads the session", "/read", [&own, &peer])?);
         lines.push(self.measure_page("changes the session", "/write", [&own, &peer])?);
         let (own, peer) = (own.log_in(LARGE_LOGIN)?, peer.log_in(LARGE_LOGIN)?);
