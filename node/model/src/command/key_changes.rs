@@ -1,6 +1,6 @@
 //! Changes to individual keys of a session's data, which is then a JSON object of strings.
 
-use super::ValueError;
+use super::counter::ValueError;
 use crate::domain::Blob;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

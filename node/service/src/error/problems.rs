@@ -337,6 +337,22 @@ pub(crate) fn unknown_application(known: &[String], remedy: &str) -> Problem {
     Problem::new(Kind::UnknownApplication, detail)
 }
 
+/// The error for a change to the keys of session data.
+pub(crate) fn key_change_failed(error: ValueError) -> Problem {
+    let ValueError::TooLarge((bytes, max)) = error else {
+        return data_has_no_keys();
+    };
+    let detail =
+        format!("the data would be {bytes} bytes, but session_data_max_bytes allows only {max}");
+    Problem::new(Kind::BodyTooLarge, detail)
+}
+
+/// The error for session data that doesn't have keys.
+pub fn data_has_no_keys() -> Problem {
+    let detail = "the session's data is not a JSON object of strings; replace it with PUT /v1/sessions/{session_id}/data";
+    Problem::new(Kind::Conflict, detail)
+}
+
 /// Converts a rejection from `apply` into an error.
 pub fn from_rejection(rejection: Rejection) -> Problem {
     let cause = match rejection {

@@ -14,9 +14,7 @@ use crate::error::{Kind, Problem, problems};
 use crate::scope::ApiScope;
 use crate::sessions::authenticate::credential_error;
 use crate::write::AppliedWrite;
-use curfew_model::command::{
-    Command, KeyChanges, KeyedData, Outcome, PutData, Rejection, ValueError,
-};
+use curfew_model::command::{Command, KeyChanges, KeyedData, Outcome, PutData, Rejection};
 use curfew_model::domain::{Blob, Session};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,28 +31,14 @@ pub struct KeyUpdate {
 
 impl KeyUpdate {
     fn apply_to(&self, old: &[u8], max_bytes: u64) -> Result<Blob, Problem> {
-        let old = KeyedData::decode(old).map_err(data_error)?;
+        let old = KeyedData::decode(old).map_err(problems::key_change_failed)?;
         if (self.expect.iter()).any(|(key, value)| old.entries.get(key) != value.as_ref()) {
             let detail = "a key doesn't have the expected value; read the data again, then retry";
             return Err(Problem::new(Kind::VersionMismatch, detail));
         }
-        old.change(&self.changes, max_bytes).map_err(data_error)
+        old.change(&self.changes, max_bytes)
+            .map_err(problems::key_change_failed)
     }
-}
-
-pub(super) fn data_error(error: ValueError) -> Problem {
-    let ValueError::TooLarge((bytes, max)) = error else {
-        return other_format();
-    };
-    let detail =
-        format!("the data would be {bytes} bytes, but session_data_max_bytes allows only {max}");
-    Problem::new(Kind::BodyTooLarge, detail)
-}
-
-/// The error for session data that doesn't have keys.
-pub fn other_format() -> Problem {
-    let detail = "the session's data is not a JSON object of strings; replace it with PUT /v1/sessions/{session_id}/data";
-    Problem::new(Kind::Conflict, detail)
 }
 
 fn contention() -> Problem {
@@ -153,7 +137,7 @@ impl ServiceCall<'_> {
         update: &Arc<KeyUpdate>,
     ) -> Result<AppliedWrite, Problem> {
         if session.stored_key.is_some() {
-            return Err(other_format());
+            return Err(problems::data_has_no_keys());
         }
         let (service, update, token) = (self.service.clone(), update.clone(), session.token);
         let build = move |current: &Session| {

@@ -4,7 +4,6 @@
 use super::browser::BrowserId;
 use super::fields::policy_cap_error;
 use super::impersonation::NewActor;
-use super::keyed_data::data_error;
 use super::selector::SessionSelector;
 use crate::actors::AuditKind;
 use crate::call::ServiceCall;
@@ -144,7 +143,7 @@ impl ServiceCall<'_> {
                 return Err(token_taken_error());
             }
             Outcome::Rejected(Rejection::BadValue(error)) => {
-                return Err(data_error(error).mark_final());
+                return Err(problems::key_change_failed(error).mark_final());
             }
             _ => {}
         }

@@ -1,10 +1,14 @@
-//! Encodes session data as a Base64 string for use in JSON.
+//! The forms of session data in JSON: a Base64 string, or changes to keys.
 
 use base64::Engine as _;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use curfew_model::command::KeyChanges;
 use curfew_model::domain::{Blob, Policy};
 use curfew_service::error::{Kind, Problem};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// Standard Base64, with optional padding because some clients omit it.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -32,4 +36,26 @@ pub(super) fn decode(field: &str, text: &str, policy: &Policy) -> Result<Blob, P
         ));
     }
     Ok(Blob(bytes.into()))
+}
+
+/// Changes to the keys of a new session's data, in this order: `clear`, `remove`, `set`.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DataChanges {
+    /// If `true`, removes all keys.
+    pub(super) clear: Option<bool>,
+    /// The keys to remove.
+    pub(super) remove: Option<Vec<String>>,
+    /// The values to store.
+    pub(super) set: Option<BTreeMap<String, String>>,
+}
+
+impl From<DataChanges> for KeyChanges {
+    fn from(changes: DataChanges) -> Self {
+        Self {
+            clear: changes.clear.unwrap_or(false),
+            remove: changes.remove.unwrap_or_default(),
+            set: changes.set.unwrap_or_default(),
+        }
+    }
 }

@@ -1,6 +1,7 @@
 //! Reads and changes session data that is a JSON object of strings, as the SDKs store it.
 
 use super::authenticate::{json_response, parse_credential};
+use super::data_encoding::DataChanges;
 use crate::request::call::{Call, HandlerResult, set_debug_log_subject};
 use crate::request::handler::{EarlyReturn, WriteRequest};
 use actix_web::HttpResponse;
@@ -10,10 +11,10 @@ use curfew_model::serde_string::AsText;
 use curfew_service::caller::Access;
 use curfew_service::consistency::ReadConsistency;
 use curfew_service::credential::{SessionCredential, StepUp};
-use curfew_service::error::Problem;
+use curfew_service::error::{Problem, problems};
 use curfew_service::sessions::authenticate::{AuthenticateParams, read_session_data};
 use curfew_service::sessions::browser::BrowserId;
-use curfew_service::sessions::keyed_data::{KeyUpdate, other_format};
+use curfew_service::sessions::keyed_data::KeyUpdate;
 use curfew_service::write::AppliedWrite;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -108,7 +109,7 @@ fn respond_with_keys(call: &Call, session: &Session, data: Option<&[u8]>) -> Han
         provisional_user_id: session.is_provisional.then(|| session.user()),
         expires_in_seconds: remaining_ms.div_ceil(1000).max(1),
         cookie_lifetime: attributes.and_then(|attributes| attributes.cookie_lifetime),
-        values: values.ok_or_else(other_format)?,
+        values: values.ok_or_else(problems::data_has_no_keys)?,
     };
     let body = serde_json::to_vec(&body).expect("the response always serializes");
     let mut response = json_response(body.into());
@@ -123,28 +124,6 @@ fn parse_optional_credential(
     match (token, jwt) {
         (None, None) => Ok(None),
         (token, jwt) => parse_credential(token, jwt).map(Some),
-    }
-}
-
-/// Changes to the keys of a new session's data, in this order: `clear`, `remove`, `set`.
-#[derive(Clone, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct DataChanges {
-    /// If `true`, removes all keys.
-    clear: Option<bool>,
-    /// The keys to remove.
-    remove: Option<Vec<String>>,
-    /// The values to store.
-    set: Option<BTreeMap<String, String>>,
-}
-
-impl From<DataChanges> for KeyChanges {
-    fn from(changes: DataChanges) -> Self {
-        Self {
-            clear: changes.clear.unwrap_or(false),
-            remove: changes.remove.unwrap_or_default(),
-            set: changes.set.unwrap_or_default(),
-        }
     }
 }
 

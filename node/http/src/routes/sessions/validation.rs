@@ -1,8 +1,7 @@
 //! Validates the contents and size of a session. Errors identify the field and the limit.
 
-use super::data_encoding;
+use super::data_encoding::{self, DataChanges};
 use super::impersonation::ActorRequest;
-use super::keyed_data::DataChanges;
 use curfew_crypto::tokens::RefreshToken;
 use curfew_model::domain::{Acr, Factor, Policy, TAGS_MAX, Timestamp, TokenHash, check_user_id};
 use curfew_service::credential::SessionCredential;
