@@ -2,7 +2,7 @@
 # `--providers.file.filename`, and put the API key in CURFEW_PROXY_KEY.
 #
 # If the node doesn't respond, Traefik waits up to 30 seconds and returns 500 without Retry-After. No setting can change
-# only this error response.
+# only this error response. Traefik also keeps only two idle connections to the node, so it reconnects often under load.
 
 http:
   routers:
