@@ -1,7 +1,7 @@
 /** The fake cluster's rules for browser IDs, which are the same as a real node's. */
 import type { SessionShape } from "../client/api.js";
-import { RequestRefused } from "../errors.js";
 import type { SessionRecord } from "./record.js";
+import { apiError } from "./requests.js";
 
 const TRANSIT_MS = 60_000;
 
@@ -21,7 +21,7 @@ export class Browsers {
 
   check(id: BrowserId): void {
     if (Date.now() - (this.#logoutsMs.get(id) ?? -Infinity) < TRANSIT_MS)
-      throw conflict("browser_logged_out", "this browser has just logged out");
+      throw apiError(409, "browser_logged_out", "this browser has just logged out");
   }
 
   /** Retires the ID, and returns the sessions to revoke. */
@@ -44,7 +44,7 @@ export class Browsers {
       (record) => Date.now() - Date.parse(record.session.factors.at(-1)?.at ?? record.session.started_at) < TRANSIT_MS,
     );
     if (session.user_id === null && recent.length > 0)
-      throw conflict("browser_logged_in", "this browser has just logged in");
+      throw apiError(409, "browser_logged_in", "this browser has just logged in");
     if (session.user_id === null || session.actor != null) return { replaced: [] };
     const repeated = recent.filter((record) => !hasActiveToken && record.session.user_id === session.user_id);
     const login = repeated[0] ?? logins[0];
@@ -69,8 +69,4 @@ export class Browsers {
           .filter(({ browserId }) => browserId === id)
           .reverse();
   }
-}
-
-function conflict(code: string, detail: string): RequestRefused {
-  return new RequestRefused(detail, { code, status: 409 });
 }

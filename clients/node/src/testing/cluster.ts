@@ -10,6 +10,7 @@ import { DELIVERY_ATTRIBUTE } from "../web/cookies/refresh-tokens.js";
 import { REFRESH_SUFFIX } from "../web/cookies/session-cookie.js";
 import type { LoginOptions } from "../web/session.js";
 import { Feed } from "./feed.js";
+import { checkRequest } from "./requests.js";
 import { respond } from "./routes.js";
 import { Store } from "./store.js";
 
@@ -64,6 +65,7 @@ export class TestCluster {
       ...lifetimeAttributes(remember),
       ...(rotation && { [DELIVERY_ATTRIBUTE]: rotation }),
     };
+    checkRequest("POST /v1/sessions", { ...fields, factors: verified });
     const record = this.#store.start({
       ...fields,
       attributes,
@@ -94,6 +96,7 @@ export class TestCluster {
     selector: Selector,
     changes: { claims?: Record<string, unknown>; attributes?: Record<string, unknown> },
   ): void {
+    checkRequest("PATCH /v1/sessions/{id}", changes);
     const sessions = this.#activeSessions(selector);
     if (sessions.length === 0) throw new Error("change: there is no such active session; log the user in first");
     if (typeof selector === "string") this.#store.operations.record({ user_id: selector }, null, changes);

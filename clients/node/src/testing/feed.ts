@@ -5,10 +5,9 @@ import type { VerifierHandle } from "../fake-cluster-hook.js";
 import { parseJwks } from "../verifier/tokens/keys.js";
 import type { Revocation } from "../verifier/revocation-store.js";
 import { levelClaims } from "./levels.js";
-import type { SessionRecord } from "./record.js";
+import { deadlineOf, JWT_TTL_SECONDS, type SessionRecord } from "./record.js";
 
 const KID = "stand-in";
-const JWT_TTL_SECONDS = 300;
 
 export class Feed {
   readonly #keyPair = generateKeyPairSync("ed25519");
@@ -56,17 +55,16 @@ export class Feed {
     }
   }
 
-  sign({ session, rev, changeIndex }: SessionRecord): string {
+  sign({ session, rev, changeIndex, idleMs }: SessionRecord): string {
+    const ttlSeconds = Math.min(JWT_TTL_SECONDS, Math.ceil(idleMs / 2000));
     const iat = Math.floor(Date.now() / 1000);
     const claims = {
       ...session.claims,
-      ...{
-        iss: this.#issuer,
-        sub: session.user_id,
-        aud: session.audience.length === 1 ? session.audience[0] : session.audience,
-      },
+      iss: this.#issuer,
+      sub: session.user_id,
+      aud: session.audience.length === 1 ? session.audience[0] : session.audience,
       ...{ sid: session.session_id, client_id: KID, jti: randomUUID(), rev, iat },
-      exp: Math.min(iat + JWT_TTL_SECONDS, Math.ceil(Date.parse(session.expires_at) / 1000)),
+      exp: Math.min(iat + ttlSeconds, Math.ceil(Date.parse(deadlineOf(session)) / 1000)),
       ...levelClaims(session),
       ...(changeIndex > 0 ? { curfew_change: changeIndex } : {}),
       ...(session.tags && { curfew_tags: hash("sha256", JSON.stringify(session.tags), "base64url").slice(0, 22) }),

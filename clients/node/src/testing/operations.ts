@@ -2,7 +2,7 @@
 import type { ChangeRequest, SessionShape } from "../client/api.js";
 import type { RequestScope } from "../client/request-scope.js";
 import type { Selector } from "../client/selector.js";
-import { RequestRefused } from "../errors.js";
+import { apiError } from "./requests.js";
 
 const RETENTION_MS = 300_000;
 
@@ -25,8 +25,7 @@ export class Operations {
       .filter(({ selector }) => matches(selector, session))
       .flatMap(({ selector, change }) => {
         if (change !== undefined) return selector.except_session_id === session.session_id ? [] : change;
-        const detail = "the sessions were revoked after this request began";
-        throw new RequestRefused(detail, { code: "request_superseded", status: 409 });
+        throw apiError(409, "request_superseded", "the sessions were revoked after this request began");
       });
   }
 

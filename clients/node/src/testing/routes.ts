@@ -11,13 +11,20 @@ import { checkStepUp } from "../web/step-up.js";
 import { applyKeyChanges, parseEntries, type KeyChanges } from "./data.js";
 import type { Feed } from "./feed.js";
 import { matches } from "./operations.js";
-import type { SessionRecord } from "./record.js";
-import { apiError, checkFields, unsupportedError } from "./requests.js";
-import { applyMaxAge, checkClaims, checkLimits, mergeClaims, type Store } from "./store.js";
+import { applyLimits, touch, type SessionRecord } from "./record.js";
+import { apiError, checkRequest, invalidField } from "./requests.js";
+import { ANONYMOUS_TTL_SECONDS, checkClaims, checkLifetime, checkLimits, mergeClaims, type Store } from "./store.js";
 
 type DataRequest = AuthenticateRequest & KeyChanges & { readonly expect?: Record<string, string | null> };
 
-const SELECTOR_FIELDS = ["user_id", "tag", "except_session_id", "all_applications"];
+const PAGE_SIZE = 100;
+const REASON_MAX_BYTES = 255;
+/** The fake's verifiers have a write as soon as it is made. */
+const CONFIRMED = {
+  ...{ early: true, elapsed_us: 0, unbounded: [], waited_for: [] },
+  nodes: { total: 1, acked: 1, lease_expired: 0 },
+  verifiers: { total: 1, acked: 1, lease_expired: 0, unbounded: 0 },
+};
 
 export function respond(store: Store, feed: Feed, call: FakeRequest): HttpResponse {
   const json = (status: number, body: object | null): HttpResponse => ({
@@ -27,7 +34,13 @@ export function respond(store: Store, feed: Feed, call: FakeRequest): HttpRespon
   });
   if (!feed.isAvailable) return json(503, { code: "no_answer", detail: "the test has made the cluster unavailable" });
   try {
-    return json(200, route(store, feed, call));
+    const request = [call.method, call.path, call.body].join();
+    const earlier = store.writes.get(call.idempotencyKey ?? "");
+    if (earlier !== undefined && earlier.request !== request)
+      throw apiError(422, "idempotency_key_reused", "the Idempotency-Key was used with a different request");
+    const response = earlier?.response ?? json(200, route(store, feed, call));
+    if (call.idempotencyKey) store.writes.set(call.idempotencyKey, { request, response });
+    return response;
   } catch (error) {
     if (!(error instanceof CurfewError)) throw error;
     const { code, message, isReplaced, endReason } = error;
@@ -39,22 +52,23 @@ export function respond(store: Store, feed: Feed, call: FakeRequest): HttpRespon
 function route(
   store: Store,
   feed: Feed,
-  { method, path: target, body: text, bearer, idempotencyKey, scope }: FakeRequest,
+  { method, path: target, body: text, bearer, scope }: FakeRequest,
 ): object | null {
   const [path = "", query] = target.split("?");
-  const body = JSON.parse(text ?? "{}") as object;
-  const [, id = ""] = /^\/v1\/(?:sessions\/(?=ses_)|users\/)([^/]+)/.exec(path) ?? [];
-  switch (`${method} ${id === "" ? path : path.replace(/^(\/v1\/\w+\/)[^/]+/, "$1{id}")}`) {
+  const [, id = ""] = /^\/v1\/(?:sessions\/(?=ses_)|users\/(?=.+\/))([^/]+)/.exec(path) ?? [];
+  const name = `${method} ${id === "" ? path : path.replace(/^(\/v1\/\w+\/)[^/]+/, "$1{id}")}`;
+  const parameters = Object.fromEntries(new URLSearchParams(query));
+  // The body of a PUT is the session's data.
+  const body: object = { ...parameters, ...(method !== "PUT" && (JSON.parse(text ?? "{}") as object)) };
+  checkRequest(name, body);
+  const { dry_run, confirm } = body as RevokeRequest;
+  if (dry_run && confirm === "everywhere") throw invalidField("a dry run can't be confirmed everywhere");
+  switch (name) {
     case "POST /v1/sessions": {
-      if (idempotencyKey !== undefined && (store.loginBodies.get(idempotencyKey) ?? text) !== text) {
-        throw apiError(422, "idempotency_key_reused", "the Idempotency-Key was used with a different body");
-      }
       const record = store.start(body, scope);
-      if (idempotencyKey !== undefined) store.loginBodies.set(idempotencyKey, text);
       return { ...withJwt(feed, record), ...tokenOf(record) };
     }
     case "POST /v1/sessions/refresh": {
-      checkFields(body, ["refresh_token"]);
       const [record, successor] = store.refresh("refresh_token" in body ? body.refresh_token : null);
       return { ...withJwt(feed, record), ...successor };
     }
@@ -80,8 +94,9 @@ function route(
       const previousToken = record.token;
       store.change(record, body, scope);
       requireUpdatable(store, id);
-      if ("replaces_jwt" in body) return withJwt(feed, record);
-      return { session: record.session, ...(record.token === previousToken ? {} : tokenOf(record)) };
+      const jwt = "replaces_jwt" in body && withJwt(feed, record);
+      const token = record.token !== previousToken && tokenOf(record);
+      return { session: record.session, ...jwt, ...token, ...confirmation(body) };
     }
     case "GET /v1/sessions/{id}/data": {
       const { session, data } = requireFound(store.find({ session_id: id }));
@@ -93,59 +108,53 @@ function route(
       store.putData(requireUpdatable(store, id), Buffer.from(text ?? ""));
       return null;
     case "DELETE /v1/sessions/{id}":
-      return revoke(store, { session_id: id }, scope);
+      return revoke(store, { ...body, session_id: id }, scope);
     case "GET /v1/sessions":
-    case "GET /v1/users/{id}/sessions": {
-      const parameters = Object.fromEntries(new URLSearchParams(query));
-      checkFields(parameters, [...SELECTOR_FIELDS, "status", "limit", "consistency"]);
-      const selector = { ...parameters, ...(id !== "" && { user_id: decodeURIComponent(id) }) };
-      const records = select(parameters.status === "all" ? store.all() : store.active(), selector);
-      return { sessions: records.map(({ session }) => session), next_cursor: null };
-    }
+      return list(store, parameters);
+    case "GET /v1/users/{id}/sessions":
+      return list(store, { ...parameters, user_id: decodeURIComponent(id) });
     case "GET /v1/devices": {
-      const [current, all] = devicesOf(store, bearer);
-      return { devices: all.map((record) => toDevice(record, record === current)) };
+      const all = devicesOf(store, bearer).slice(0, Number(parameters.limit ?? PAGE_SIZE));
+      return { devices: all.map((record, index) => toDevice(record, index === 0)) };
     }
-    case "POST /v1/devices/end": {
-      const [current, all] = devicesOf(store, bearer);
-      const reason = "ended by the user";
-      if ("session_id" in body)
-        return revokeAll(
-          store,
-          all.filter(({ session }) => session.session_id === body.session_id),
-          reason,
-        );
-      const { user_id, session_id } = current.session;
-      const replace_token = "replace_token" in body && body.replace_token === true;
-      return revoke(store, { user_id: user_id ?? "", except_session_id: session_id, reason, replace_token }, scope);
-    }
-    default:
-      throw unsupportedError(`route ${method} ${path}; test this call with a real node`);
+    case "POST /v1/devices/end":
+      return endDevices(store, devicesOf(store, bearer), body, scope);
   }
 }
 
+/** The cursor is the `rev` of the next page's first session. */
+function list(store: Store, query: Record<string, string>): object {
+  const records = select(query.status === "all" ? store.all() : store.active(), query);
+  const rest = records.filter(({ rev }) => rev >= Number(query.cursor ?? 0));
+  const page = rest.splice(0, Number(query.limit ?? PAGE_SIZE));
+  return { sessions: page.map(({ session }) => session), next_cursor: rest[0]?.rev.toString() ?? null };
+}
+
+function endDevices(
+  store: Store,
+  devices: [SessionRecord, ...SessionRecord[]],
+  { session_id, others, replace_token = null }: RevokeRequest & { others?: boolean },
+  scope: RequestScope | null,
+): object {
+  if ((others === true) === (session_id != null)) throw invalidField("send either session_id, or others set to true");
+  const [reason, { session: current }] = ["ended by the user", devices[0]];
+  const selector = { user_id: current.user_id ?? "", except_session_id: current.session_id };
+  if (others) return revoke(store, { ...selector, reason, replace_token }, scope);
+  const selected = devices.filter(({ session }) => session.session_id === session_id);
+  return revokeAll(store, selected, reason);
+}
+
 function authenticate(store: Store, feed: Feed, request: AuthenticateRequest): object {
-  checkFields(request, [
-    "session_token",
-    "session_jwt",
-    "consistency",
-    "required_acr",
-    "max_factor_age_seconds",
-    "extend_seconds",
-    "touch",
-    "with_data",
-    "browser_id",
-  ]);
   const record = requirePresented(store, request);
   const unchanged = record.rotation && echoJwt(record, request.session_jwt ?? "");
   const stepUp = { acr: request.required_acr ?? undefined, maxAgeSeconds: request.max_factor_age_seconds ?? undefined };
   if (record.session.user_id !== null) checkStepUp(readJwt(feed.sign(record)).claims, stepUp, Date.now);
   if (request.extend_seconds != null) {
-    const nowMs = Date.now();
-    record.ttlEndMs = Math.max(record.ttlEndMs, nowMs + request.extend_seconds * 1000);
-    record.session.last_seen_at = new Date(nowMs).toISOString();
-    applyMaxAge(record);
+    const seconds = checkLifetime(request.extend_seconds, request.cap_lifetimes);
+    record.ttlEndMs = Math.max(record.ttlEndMs, Date.now() + seconds * 1000);
+    applyLimits(record, {});
   }
+  if (request.touch !== false) touch(record);
   const data = request.with_data === true ? record.data : null;
   return {
     ...(unchanged ?? withJwt(feed, record)),
@@ -156,14 +165,14 @@ function authenticate(store: Store, feed: Feed, request: AuthenticateRequest): o
 /** Returns the credential's session, or else the browser's anonymous session. */
 function requirePresented(store: Store, request: AuthenticateRequest): SessionRecord {
   if ((request.session_token ?? request.session_jwt) != null) return store.require(request);
-  if (request.browser_id == null)
-    throw apiError(400, "invalid_field", "send session_token, session_jwt, or browser_id");
-  return store.require({ session_token: store.browsers.anonymous(request.browser_id)?.token ?? "" });
+  if (request.browser_id == null) throw invalidField("send session_token, session_jwt, or browser_id");
+  return store.require({ session_id: store.browsers.anonymous(request.browser_id)?.session.session_id ?? "" });
 }
 
 function readKeys(store: Store, request: AuthenticateRequest): object {
-  checkFields(request, ["session_token", "session_jwt", "browser_id", "touch"]);
-  const { session, data } = requirePresented(store, request);
+  const record = requirePresented(store, request);
+  const { session, data } = record;
+  if (request.touch !== false) touch(record);
   return {
     session_id: session.session_id,
     provisional_user_id: session.provisional_user_id,
@@ -174,8 +183,7 @@ function readKeys(store: Store, request: AuthenticateRequest): object {
 }
 
 function changeKeys(store: Store, request: DataRequest): void {
-  checkFields(request, ["session_token", "session_jwt", "browser_id", "expect", "clear", "remove", "set"]);
-  const { browser_id, expect = {}, set } = request;
+  const { browser_id = null, expect = {}, set } = request;
   const found =
     (request.session_token ?? request.session_jwt) == null
       ? store.browsers.anonymous(browser_id)
@@ -184,8 +192,10 @@ function changeKeys(store: Store, request: DataRequest): void {
   const entries = parseEntries(found?.data?.bytes);
   if (Object.entries(expect).some(([key, value]) => (entries.get(key) ?? null) !== value))
     throw apiError(412, "version_mismatch", "a key has changed");
+  if (found?.session.user_id === null) touch(found);
   if (found !== undefined) store.putData(found, applyKeyChanges(found.data?.bytes, request));
-  else if (set && Object.keys(set).length > 0) store.start({ browser_id: browser_id ?? null, data_changes: { set } });
+  else if (set && Object.keys(set).length > 0)
+    store.start({ browser_id, idle_timeout_seconds: ANONYMOUS_TTL_SECONDS, data_changes: { set } });
 }
 
 /** A rotating session's JWT is validated but never renewed. */
@@ -203,9 +213,9 @@ function tokenOf({ token, rotation }: SessionRecord): object {
 }
 
 function select(records: SessionRecord[], selector: Selector): SessionRecord[] {
-  if (selector.user_id == null && selector.tag == null) throw apiError(400, "invalid_field", "specify user_id or tag");
+  if (selector.user_id == null && selector.tag == null) throw invalidField("specify user_id or tag");
   if (![selector.user_id, selector.tag].every((value) => value == null || typeof value === "string"))
-    throw apiError(400, "invalid_field", "user_id and tag must be strings");
+    throw invalidField("user_id and tag must be strings");
   checkSessionId(selector.except_session_id);
   return records.filter(
     ({ session }) => matches(selector, session) && session.session_id !== selector.except_session_id,
@@ -213,18 +223,20 @@ function select(records: SessionRecord[], selector: Selector): SessionRecord[] {
 }
 
 function checkSessionId(id: string | null | undefined): void {
-  if (id != null && !isSessionId(id)) throw apiError(400, "invalid_field", "the session ID is malformed");
+  if (id != null && !isSessionId(id)) throw invalidField("the session ID is malformed");
 }
 
 function revoke(store: Store, request: RevokeRequest, scope: RequestScope | null): object {
-  const fields = ["session_id", "session_token", "session_jwt", "browser_id", "replace_token"];
-  checkFields(request, [...fields, ...SELECTOR_FIELDS, "reason", "confirm", "dry_run"]);
   const isOperation = (request.user_id ?? request.tag) != null;
   if (
     isOperation ===
     ((request.session_id ?? request.session_token ?? request.session_jwt ?? request.browser_id) != null)
   )
-    throw apiError(400, "invalid_field", "specify either one session, or user_id or tag");
+    throw invalidField("specify either one session, or user_id or tag");
+  if (!isOperation && request.except_session_id != null)
+    throw invalidField("except_session_id requires user_id or tag");
+  if (request.session_jwt?.includes(".") === false) throw invalidField("session_jwt is not a JWT");
+  if (Buffer.byteLength(request.reason ?? "") > REASON_MAX_BYTES) throw invalidField("reason is too long");
   checkSessionId(request.session_id);
   const target = store.find(request) ?? store.findByReplacedToken(request.session_token);
   const presented = isOperation ? select(store.active(), request) : store.active().filter((each) => each === target);
@@ -232,27 +244,35 @@ function revoke(store: Store, request: RevokeRequest, scope: RequestScope | null
   const kept = request.replace_token === true ? requireUpdatable(store, request.except_session_id ?? "") : null;
   if (kept !== null) {
     if (kept.session.user_id !== request.user_id)
-      throw apiError(400, "invalid_field", "replace_token requires the user_id of the kept session");
+      throw invalidField("replace_token requires the user_id of the kept session");
     store.operations.changesSince(scope, kept.session);
     store.replaceToken(kept);
   }
   if (isOperation) store.operations.record(request, scope);
   const selected = request.browser_id == null ? presented : store.browsers.logOut(request.browser_id, presented[0]);
-  return { ...revokeAll(store, selected, request.reason ?? null), ...(kept && tokenOf(kept)) };
+  return {
+    ...revokeAll(store, selected, request.reason ?? null),
+    ...(kept && tokenOf(kept)),
+    ...confirmation(request),
+  };
 }
 
 function changeSessions(store: Store, request: ChangeSessionsRequest, scope: RequestScope | null): object {
-  checkFields(request, [...SELECTOR_FIELDS, "claims", "idle_timeout_seconds", "max_age_seconds", "confirm", "dry_run"]);
   if (!checkLimits(request) && checkClaims(request.claims) == null)
-    throw apiError(400, "invalid_field", "specify claims, idle_timeout_seconds, or max_age_seconds");
+    throw invalidField("specify claims, idle_timeout_seconds, or max_age_seconds");
   const records = select(store.active(), request);
   for (const { session } of records) mergeClaims(session.claims, [request]);
   if (request.dry_run === true) return { ...revokeAll(store, [], null), changed: records.length, dry_run: true };
-  const { claims = null, max_age_seconds = null } = request;
-  store.operations.record(request, scope, { claims, max_age_seconds });
-  for (const record of records) store.change(record, { claims, max_age_seconds, apply: "now" });
+  const { claims = null, idle_timeout_seconds = null, max_age_seconds = null } = request;
+  const change = { claims, idle_timeout_seconds, max_age_seconds };
+  store.operations.record(request, scope, change);
+  for (const record of records) store.change(record, { ...change, apply: "now" });
   const revoked = records.filter(({ session }) => session.status !== "active").length;
-  return { ...revokeAll(store, [], null), changed: records.length - revoked, revoked };
+  return { ...revokeAll(store, [], null), changed: records.length - revoked, revoked, ...confirmation(request) };
+}
+
+function confirmation({ confirm }: RevokeRequest): object {
+  return confirm === "everywhere" ? { confirmed: CONFIRMED } : {};
 }
 
 function revokeAll(store: Store, sessions: readonly SessionRecord[], reason: string | null): object {
@@ -268,9 +288,11 @@ function withJwt(feed: Feed, record: SessionRecord): object {
   return { session: record.session, session_jwt: jwt, jwt_expires_at: readJwt(jwt).expiresAt.toISOString() };
 }
 
-function devicesOf(store: Store, token = ""): [own: SessionRecord, all: SessionRecord[]] {
+/** Returns the token's session, and then the user's others, newest first. */
+function devicesOf(store: Store, token = ""): [SessionRecord, ...SessionRecord[]] {
   const current = store.require({ session_token: token });
-  return [current, store.active().filter(({ session }) => session.user_id === current.session.user_id)];
+  const all = store.active().filter(({ session }) => session.user_id === current.session.user_id);
+  return [current, ...all.filter((record) => record !== current).reverse()];
 }
 
 function toDevice(

@@ -12,6 +12,7 @@ import type {
 import type { RequestScope } from "../client/request-scope.js";
 import { checkSelector, LOGIN_CRITERIA } from "../client/selector.js";
 import { RequestRefused, toEndReason } from "../errors.js";
+import type { HttpResponse } from "../http/http.js";
 import { isRefreshToken } from "../web/cookies/session-cookie.js";
 import { peekClaims } from "../web/identity/jwt.js";
 import { NEW_LOGIN_REASON } from "../web/identity/rejection-cache.js";
@@ -19,50 +20,23 @@ import { Browsers } from "./browsers.js";
 import { applyKeyChanges, checkDataSize, DATA_MAX_BYTES, type KeyChanges } from "./data.js";
 import type { Feed } from "./feed.js";
 import { matches, Operations } from "./operations.js";
-import type { SessionRecord } from "./record.js";
-import { apiError, checkFields, unsupportedError } from "./requests.js";
+import { applyLimits, deadlineOf, touch, type Limits, type SessionRecord } from "./record.js";
+import { apiError, invalidField, unsupportedError } from "./requests.js";
 import { Rotation } from "./rotation.js";
 
 const SESSIONS_MAX = 100_000;
 const TTL_SECONDS = 30 * 86_400;
-const ANONYMOUS_TTL_SECONDS = 14 * 86_400;
-const CLAIMS_MAX_BYTES = 4096;
+export const ANONYMOUS_TTL_SECONDS = 14 * 86_400;
+const IMPERSONATION_TTL_SECONDS = 3600;
+const TOKEN_MIN_LENGTH = 20;
+const USER_ID_MAX_BYTES = 255;
+const OBJECT_MAX_BYTES = 4096;
 const TAGS_MAX = 16;
 const TAG_MAX_BYTES = 128;
 /** Must exceed the JWT lifetime. */
 const REVOCATION_RETENTION_MS = 3_600_000;
 const RESERVED_CLAIMS =
   "acr act amr aud auth_time azp client_id cnf curfew_acr_times curfew_change curfew_tags events exp iat iss jti may_act nbf rev sid status sub sub_id".split(
-    " ",
-  );
-const START_FIELDS = [
-  "user_id",
-  "claims",
-  "attributes",
-  "factors",
-  "audience",
-  "ttl_seconds",
-  "idle_timeout_seconds",
-  "actor",
-  "replaces_token",
-  "inherit_data",
-  "id_token",
-  "rotation",
-  "data",
-  "data_changes",
-  "visitor_token",
-  "session_token",
-  "sessions_per_user_max",
-  "sessions_per_user_tag",
-  "browser_id",
-  "provisional",
-  "cap_lifetimes",
-  "tags",
-  "max_age_seconds",
-];
-
-const CHANGE_FIELDS =
-  "claims attributes tags idle_timeout_seconds max_age_seconds add_factor apply confirm replaces_jwt replace_claims".split(
     " ",
   );
 
@@ -73,8 +47,8 @@ export class Store {
   readonly #sessions = new Map<string, SessionRecord>();
   readonly browsers = new Browsers(() => this.active());
   readonly operations = new Operations();
-  /** The bodies of successful logins, by idempotency key. */
-  readonly loginBodies = new Map<string, string | undefined>();
+  /** Successful writes, by idempotency key. */
+  readonly writes = new Map<string, { request: string; response: HttpResponse }>();
   /** The simulated log index. */
   index = 0;
 
@@ -86,8 +60,8 @@ export class Store {
   all(): SessionRecord[] {
     const all = [...this.#sessions.values()];
     for (const { session } of all) {
-      if (session.status === "active" && Date.parse(session.expires_at) <= Date.now())
-        Object.assign(session, { status: "expired", ended_at: session.expires_at });
+      if (session.status === "active" && Date.parse(deadlineOf(session)) <= Date.now())
+        Object.assign(session, { status: "expired", ended_at: deadlineOf(session) });
     }
     return all;
   }
@@ -113,8 +87,8 @@ export class Store {
 
   /** Returns the credential's active session, or throws the error that a node would return. */
   require(credential: Omit<ActorRequest, "reason">): SessionRecord {
-    if (isRefreshToken(credential.session_token))
-      throw apiError(401, "token_invalid", "a refresh token is not a session token");
+    if ((credential.session_token?.length ?? Infinity) < TOKEN_MIN_LENGTH || isRefreshToken(credential.session_token))
+      throw apiError(401, "token_invalid", "the session token is malformed, or is a refresh token");
     return this.#requireActive(credential);
   }
 
@@ -128,6 +102,7 @@ export class Store {
   refresh(token: unknown): [SessionRecord, { refresh_token?: string }] {
     if (!isRefreshToken(token)) throw apiError(401, "token_invalid", "the refresh token is malformed");
     const record = this.#requireActive({ session_token: token });
+    touch(record);
     const outcome = record.rotation?.refresh(token);
     if (typeof outcome === "object") return [record, outcome];
     this.revoke(record, "refresh token reused");
@@ -145,19 +120,14 @@ export class Store {
         "no session has this credential",
         this.findByReplacedToken(credential.session_token)?.session.status === "active",
       );
-    const { status, revoked, session_id, user_id, ended_at } = record.session;
+    const { status, revoked, session_id, user_id, ended_at, expires_at } = record.session;
     if (status === "active") {
       if (credential.session_jwt != null) this.requireCurrentToken(record, credential.session_jwt);
       return record;
     }
     const code = `session_${status}`;
-    const ended = {
-      session_id,
-      user_id,
-      at: ended_at,
-      cause: revoked ? "revoked" : "absolute",
-      reason: revoked?.reason,
-    };
+    const cause = revoked ? "revoked" : ended_at === expires_at ? "absolute" : "idle";
+    const ended = { session_id, user_id, at: ended_at, cause, reason: revoked?.reason };
     const isReplaced = revoked?.reason === NEW_LOGIN_REASON;
     throw new RequestRefused(`the session is ${status}`, {
       code,
@@ -171,37 +141,40 @@ export class Store {
     request: StartRequest & { replaces_token?: string | null; data_changes?: KeyChanges | null },
     scope: RequestScope | null = null,
   ): SessionRecord {
-    checkFields(request, START_FIELDS);
     checkSelector(request, LOGIN_CRITERIA);
+    if (request.user_id != null && !isText(request.user_id, USER_ID_MAX_BYTES))
+      throw apiError(400, "user_id_invalid", "user_id is empty, is too long, or contains control characters");
+    if (request.provisional && (request.factors?.length || request.rotation || request.actor))
+      throw invalidField("provisional excludes factors, rotation, and actor");
     if (request.id_token != null && request.user_id == null)
-      throw apiError(400, "invalid_field", "id_token is for a login; send it with user_id");
+      throw invalidField("id_token is for a login; send it with user_id");
     if (request.rotation && (request.user_id == null || request.actor))
-      throw apiError(400, "invalid_field", "rotation requires user_id and excludes actor");
+      throw invalidField("rotation requires user_id and excludes actor");
     if (this.#sessions.size >= SESSIONS_MAX)
       throw unsupportedError(`capacity for more than ${SESSIONS_MAX} sessions; call \`cluster.reset()\` between tests`);
-    const ttlSeconds = Math.min(request.ttl_seconds ?? TTL_SECONDS, request.cap_lifetimes ? TTL_SECONDS : Infinity);
-    if (!Number.isInteger(ttlSeconds) || ttlSeconds < 1 || ttlSeconds > 12 * TTL_SECONDS)
-      throw apiError(400, "invalid_field", "ttl_seconds is out of range");
+    const ttlSeconds = checkLifetime(request.ttl_seconds ?? TTL_SECONDS, request.cap_lifetimes);
     if (
       request.visitor_token != null &&
       (request.user_id == null ||
         (request.replaces_token != null && !request.inherit_data && request.browser_id == null))
     ) {
-      throw apiError(400, "invalid_field", "visitor_token requires user_id, and inherit_data with replaces_token");
+      throw invalidField("visitor_token requires user_id, and inherit_data with replaces_token");
     }
     if (request.inherit_data && request.replaces_token == null)
-      throw apiError(400, "invalid_field", "inherit_data requires replaces_token");
+      throw invalidField("inherit_data requires replaces_token");
     const limit = request.sessions_per_user_max;
     if (limit != null && (!Number.isInteger(limit) || limit < 1 || request.user_id == null || request.actor)) {
-      throw apiError(400, "invalid_field", "sessions_per_user_max must be at least 1, with user_id and no actor");
+      throw invalidField("sessions_per_user_max must be at least 1, with user_id and no actor");
     }
     const limitTag = request.sessions_per_user_tag;
     if (limitTag !== undefined && request.tags?.includes(limitTag) !== true)
-      throw apiError(400, "invalid_field", "sessions_per_user_tag must be in tags");
+      throw invalidField("sessions_per_user_tag must be in tags");
     const bytes = request.data == null ? null : Buffer.from(request.data, "base64");
+    if (!/^[\w+/=-]*$/.test(request.data ?? "")) throw invalidField("data must be Base64");
     if (bytes !== null && bytes.length > DATA_MAX_BYTES)
       throw apiError(400, "session_data_too_large", "data exceeds session_data_max_bytes");
-    const lifetimeMs = (request.user_id == null ? Math.min(ttlSeconds, ANONYMOUS_TTL_SECONDS) : ttlSeconds) * 1000;
+    const anonymousMax = (request.user_id ?? request.browser_id) == null ? ANONYMOUS_TTL_SECONDS : Infinity;
+    const lifetimeMs = Math.min(ttlSeconds, request.actor ? IMPERSONATION_TTL_SECONDS : anonymousMax) * 1000;
     const staff = request.actor ? this.require(request.actor).session : null;
     const now = new Date().toISOString();
     const session: SessionShape = {
@@ -209,14 +182,12 @@ export class Store {
       user_id: request.user_id ?? null,
       ...(request.provisional && { provisional_user_id: request.user_id ?? null }),
       status: "active",
-      ...{
-        started_at: now,
-        last_seen_at: now,
-        expires_at: new Date(Date.parse(now) + lifetimeMs).toISOString(),
-        idle_expires_at: null,
-      },
-      attributes: mergePatch({}, request.attributes),
-      claims: mergePatch({}, checkClaims(request.claims)),
+      started_at: now,
+      last_seen_at: now,
+      expires_at: new Date(Date.parse(now) + lifetimeMs).toISOString(),
+      idle_expires_at: null,
+      attributes: checkSize("attributes", structuredClone(request.attributes ?? {})),
+      claims: structuredClone(checkClaims(request.claims) ?? {}),
       factors: (request.factors ?? []).map(toFactor),
       audience: request.audience ?? this.#feed.audience,
       version: 1,
@@ -226,13 +197,12 @@ export class Store {
         : {}),
     };
     if (session.user_id === null && (request.tags?.length ?? request.max_age_seconds))
-      throw apiError(400, "invalid_field", "tags and max_age_seconds require user_id");
+      throw invalidField("tags and max_age_seconds require user_id");
     setTags(session, checkTags(request.tags));
     checkLimits(request);
     const overlapping = session.user_id === null ? [] : this.operations.changesSince(scope, session);
     session.claims = mergeClaims(session.claims, overlapping);
     if (request.session_token != null) {
-      if (request.user_id != null) throw unsupportedError("custom session_token for a login");
       const holder = this.find({ session_token: request.session_token });
       if (holder?.session.status === "active")
         throw apiError(409, "session_token_taken", "an active session has this token");
@@ -272,8 +242,9 @@ export class Store {
       changeIndex: 0,
       replacedIndex: 0,
       ttlEndMs: Date.parse(session.expires_at),
+      idleMs: Infinity,
     };
-    for (const { max_age_seconds } of [request, ...overlapping]) applyMaxAge(record, max_age_seconds);
+    for (const limits of [request, ...overlapping]) applyLimits(record, limits);
     this.#sessions.set(session.session_id, record);
     if (limit != null) {
       const logins = this.active().filter(
@@ -288,14 +259,12 @@ export class Store {
 
   change(record: SessionRecord, request: ChangeRequest, scope: RequestScope | null = null): void {
     const { session } = record;
-    checkFields(request, CHANGE_FIELDS);
     checkClaims(request.claims);
     const tags = checkTags(request.tags);
     if (request.replace_claims && (tags === undefined || request.claims == null))
-      throw apiError(400, "invalid_field", "replace_claims requires tags and claims");
+      throw invalidField("replace_claims requires tags and claims");
     const mustApplyNow = checkLimits(request) || tags !== undefined;
-    if (mustApplyNow && request.apply === "next_jwt")
-      throw apiError(400, "invalid_field", "tags and limits always apply now");
+    if (mustApplyNow && request.apply === "next_jwt") throw invalidField("tags and limits always apply now");
     if (request.replaces_jwt != null) this.requireCurrentToken(record, request.replaces_jwt);
     const writesClaims = (request.claims ?? tags) !== undefined;
     const changes = this.operations.changesSince(writesClaims || request.add_factor ? scope : null, {
@@ -305,14 +274,17 @@ export class Store {
     const patches = [request, ...(writesClaims ? changes : [])];
     const claims = mergeClaims(request.replace_claims ? {} : session.claims, patches);
     const altersClaim = !isDeepStrictEqual(claims, session.claims);
+    const factors = request.add_factor ? [toFactor(request.add_factor)] : [];
+    session.attributes = checkSize("attributes", mergePatch(session.attributes, request.attributes));
     session.claims = claims;
-    session.attributes = mergePatch(session.attributes, request.attributes);
     setTags(session, tags);
     session.version++;
-    if (request.add_factor) session.factors.push(toFactor(request.add_factor));
-    for (const { max_age_seconds } of patches) applyMaxAge(record, max_age_seconds);
+    session.factors.push(...factors);
+    if (request.add_factor) touch(record);
+    for (const limits of patches) applyLimits(record, limits);
     const defaultApply = mustApplyNow || altersClaim || request.confirm === "everywhere" ? "now" : "next_jwt";
-    if (Date.parse(session.expires_at) <= Date.now()) this.revoke(record, "past the new limit");
+    if (Date.parse(deadlineOf(session)) <= Date.now())
+      this.revoke(record, "the session was already past its new limit");
     else if (request.add_factor) this.replaceToken(record);
     else if ((request.apply ?? defaultApply) === "now") this.#invalidateJwts(record);
   }
@@ -323,7 +295,7 @@ export class Store {
     record.rotation &&= new Rotation(record.session.started_at);
     this.#invalidateJwts(record);
     record.replacedIndex = record.changeIndex;
-    this.#endImpersonations(record.session, null);
+    this.#endImpersonations(record.session);
   }
 
   #invalidateJwts(record: SessionRecord): void {
@@ -349,16 +321,17 @@ export class Store {
       revoked: { at, by: "stand-in", index: ++this.index, reason },
     });
     this.#feed.publish({ scope: "session", sessionId: session.session_id, retentionMs: REVOCATION_RETENTION_MS });
-    this.#endImpersonations(session, reason);
+    this.#endImpersonations(session);
   }
 
-  #endImpersonations({ session_id }: SessionShape, reason: string | null): void {
+  #endImpersonations({ session_id }: SessionShape): void {
+    const reason = "the session of the actor has ended";
     for (const other of this.active()) if (other.session.actor?.session_id === session_id) this.revoke(other, reason);
   }
 
   clear(): void {
     this.#sessions.clear();
-    this.loginBodies.clear();
+    this.writes.clear();
     this.browsers.clear();
     this.operations.clear();
     this.#feed.publish({ scope: "all", revBelow: ++this.index, retentionMs: REVOCATION_RETENTION_MS });
@@ -367,30 +340,29 @@ export class Store {
 
 export function checkClaims(claims: JsonObject | null | undefined): JsonObject | null | undefined {
   const reserved = RESERVED_CLAIMS.find((name) => name in (claims ?? {}));
-  if (reserved !== undefined)
-    throw apiError(
-      400,
-      "invalid_field",
-      `claims: the name ${reserved} is reserved in JWTs; \`acr\` comes from the factors`,
-    );
-  if (Buffer.byteLength(JSON.stringify(claims ?? {})) > CLAIMS_MAX_BYTES)
-    throw apiError(400, "claims_too_large", `claims exceed ${CLAIMS_MAX_BYTES} bytes`);
-  return claims;
+  if (reserved !== undefined) throw invalidField(`claims: the name ${reserved} is reserved in JWTs; use another name`);
+  return claims && checkSize("claims", claims);
+}
+
+function checkSize(name: string, object: JsonObject): JsonObject {
+  if (Buffer.byteLength(JSON.stringify(object)) <= OBJECT_MAX_BYTES) return object;
+  throw apiError(400, `${name}_too_large`, `${name} exceed ${OBJECT_MAX_BYTES} bytes`);
 }
 
 /** Throws if the result is too large. */
 export function mergeClaims(claims: JsonObject, changes: readonly Pick<ChangeRequest, "claims">[]): JsonObject {
   const merged = changes.reduce<JsonObject>((result, change) => mergePatch(result, change.claims), claims);
-  checkClaims(merged);
-  return merged;
+  return checkSize("claims", merged);
+}
+
+function isText(value: unknown, maxBytes: number): boolean {
+  return typeof value === "string" && /^\P{Cc}+$/u.test(value) && Buffer.byteLength(value) <= maxBytes;
 }
 
 function checkTags(tags: string[] | null | undefined): string[] | undefined {
-  const isValid = (tag: unknown): boolean =>
-    typeof tag === "string" && /^\P{Cc}+$/u.test(tag) && Buffer.byteLength(tag) <= TAG_MAX_BYTES;
   if (tags == null) return undefined;
-  if (!Array.isArray(tags) || !tags.every(isValid) || new Set(tags).size > TAGS_MAX)
-    throw apiError(400, "invalid_field", `tags must be at most ${TAGS_MAX} strings of 1 to ${TAG_MAX_BYTES} bytes`);
+  if (!Array.isArray(tags) || !tags.every((tag) => isText(tag, TAG_MAX_BYTES)) || new Set(tags).size > TAGS_MAX)
+    throw invalidField(`tags must be at most ${TAGS_MAX} strings of 1 to ${TAG_MAX_BYTES} bytes`);
   return [...new Set(tags)].sort();
 }
 
@@ -400,19 +372,19 @@ function setTags(session: SessionShape, tags: string[] | undefined): void {
 }
 
 /** Returns whether the request has a limit. */
-export function checkLimits(request: Pick<ChangeRequest, "idle_timeout_seconds" | "max_age_seconds">): boolean {
+export function checkLimits(request: Limits): boolean {
   const limits = [request.idle_timeout_seconds, request.max_age_seconds].filter((seconds) => seconds != null);
   if (limits.some((seconds) => !Number.isInteger(seconds) || seconds < 1))
-    throw apiError(400, "invalid_field", "idle_timeout_seconds and max_age_seconds must be at least 1");
+    throw invalidField("idle_timeout_seconds and max_age_seconds must be at least 1");
   return limits.length > 0;
 }
 
-/** Lowers the maximum age to `seconds`, if given, and recomputes when the session expires. */
-export function applyMaxAge({ session, ttlEndMs }: SessionRecord, seconds?: number | null): void {
-  if (seconds != null) session.max_age_seconds = Math.min(seconds, session.max_age_seconds ?? Infinity);
-  const times = session.factors.length > 0 ? session.factors.map(({ at }) => at) : [session.started_at];
-  const ageEndMs = Math.max(...times.map((at) => Date.parse(at))) + (session.max_age_seconds ?? Infinity) * 1000;
-  session.expires_at = new Date(Math.min(ttlEndMs, ageEndMs)).toISOString();
+/** Allows twelve times the default maximum, for applications whose policy raises it. */
+export function checkLifetime(seconds: number, isCapped: boolean | null | undefined): number {
+  if (!Number.isInteger(seconds) || seconds < 1) throw invalidField("a lifetime must be at least 1 second");
+  if (isCapped) return Math.min(seconds, TTL_SECONDS);
+  if (seconds > 12 * TTL_SECONDS) throw apiError(400, "above_policy_cap", "the lifetime exceeds the policy's maximum");
+  return seconds;
 }
 
 /** Applies a JSON Merge Patch (RFC 7396). */
@@ -429,6 +401,8 @@ function mergePatch(target: JsonObject, patch: JsonObject | null | undefined): J
 }
 
 function toFactor({ method, at }: FactorRequest): FactorShape {
+  if (typeof method !== "string" || !/^[!-~]{1,64}$/.test(method))
+    throw invalidField("a factor's method must be 1 to 64 visible ASCII characters");
   return { method, at: at ?? new Date().toISOString() };
 }
 

@@ -9,7 +9,7 @@ import { beforeEach, describe, test } from "node:test";
 import fastify from "fastify";
 import * as forExpress from "../../src/express.js";
 import * as forFastify from "../../src/fastify.js";
-import { type ChangeRequest, Client, Verifier } from "../../src/index.js";
+import { type ChangeRequest, Client, CurfewError, Verifier } from "../../src/index.js";
 import * as forNest from "../../src/nest.js";
 import { protect } from "../../src/next.js";
 import { type RequestSession, Sessions } from "../../src/web/index.js";
@@ -107,6 +107,40 @@ test("Verifier and Client use the fake cluster", async () => {
     message: /GET \/v1\/receipts/,
   });
   await assert.rejects(client.revoke({ provider: "okta" }), { code: "not_in_stand_in" });
+});
+
+test("a bulk change's idle timeout ends the sessions that aren't used", async (context) => {
+  context.mock.timers.enable({ apis: ["Date"], now: Date.now() });
+  const client = new Client();
+  const [active, passive] = [cluster.login("ada"), cluster.login("ada")];
+  await client.changeSessions({ user_id: "ada", idle_timeout_seconds: 600 });
+  for (const path of ["/v1/sessions/authenticate", "/v1/sessions/data/read"]) {
+    context.mock.timers.tick(250_000);
+    await client.request({ method: "POST", path, body: { session_token: active.sessionToken } });
+    await client.request({ method: "POST", path, body: { session_token: passive.sessionToken, touch: false } });
+  }
+  context.mock.timers.tick(500_000);
+  assert.equal(cluster.isLoggedIn(active), true);
+  await assert.rejects(
+    client.authenticate({ session_token: passive.sessionToken }),
+    (error) => error instanceof CurfewError && error.endReason?.cause === "idle",
+  );
+});
+
+test("the fake applies a write only once for each idempotency key", async () => {
+  const [client, options] = [new Client(), { idempotencyKey: "first" }];
+  const { session } = await client.start({ user_id: "ada" }, options);
+  assert.deepEqual((await client.start({ user_id: "ada" }, options)).session, session);
+  assert.equal(cluster.sessions().length, 1);
+  await assert.rejects(client.revoke({ user_id: "ada" }, options), { code: "idempotency_key_reused" });
+});
+
+test("the fake's methods refuse a field that they would ignore", () => {
+  assert.throws(() => cluster.login("ada", { provider: "okta" } as object), { code: "not_in_stand_in" });
+  const change = (): void => {
+    cluster.change(cluster.login("ada"), { ttl_seconds: 1 } as object);
+  };
+  assert.throws(change, { code: "not_in_stand_in" });
 });
 
 test("importing curfew/testing fails in production or after a real client is created", () => {

@@ -2,8 +2,10 @@
 
 import asyncio
 import secrets
+import time
 import warnings
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from flask import Flask, g
@@ -217,6 +219,18 @@ def test_clients_and_verifiers_use_the_fake_cluster() -> None:
             client.start("ada")
     with pytest.raises(ApiKeyRefused, match=r"curfew\.testing"):
         client.start("ada")
+
+
+@pytest.mark.parametrize("path", ["/v1/sessions/authenticate", "/v1/sessions/data/read"])
+@pytest.mark.parametrize("touch", [True, False])
+def test_only_a_touch_restarts_the_idle_timeout(
+    curfew: StandIn, monkeypatch: pytest.MonkeyPatch, path: str, *, touch: bool
+) -> None:
+    ada = curfew.login("ada", idle_timeout_seconds=600)
+    monkeypatch.setattr("curfew.testing.store.time", Mock(time=lambda: time.time() + 400))
+    Client().request("POST", path, {"session_token": ada.session_token, "touch": touch})
+    monkeypatch.setattr("curfew.testing.store.time", Mock(time=lambda: time.time() + 800))
+    assert ada.is_active is touch
 
 
 def test_assurance_levels_match_the_default_policy(cluster: Cluster) -> None:

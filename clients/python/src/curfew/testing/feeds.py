@@ -89,6 +89,13 @@ class Feeds:
         feed.notify()
 
 
+def confirmation() -> dict[str, Any]:
+    """Describes a write that every verifier has acknowledged."""
+    counts = {"total": 1, "acked": 1, "lease_expired": 0}
+    parties = {"nodes": counts, "verifiers": {**counts, "unbounded": 0}}
+    return {"early": True, "elapsed_us": 0, "unbounded": [], "waited_for": [], **parties}
+
+
 def encode(data: bytes) -> str:
     """Encodes unpadded base64url."""
     return base64.urlsafe_b64encode(data).rstrip(b"=").decode()

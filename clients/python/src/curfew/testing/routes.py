@@ -7,7 +7,6 @@ import math
 import re
 import secrets
 import time
-from collections.abc import Iterable
 from typing import Any, NamedTuple
 from urllib.parse import parse_qsl, unquote
 
@@ -17,7 +16,6 @@ from .._verifier.feed import Feed
 from .._verifier.messages import SESSION_ID
 from ..errors import CurfewError, Unavailable
 from ..settings import Settings
-from ..types import AuthenticateRequest, ChangeRequest, ChangeSessionsRequest, RevokeRequest, StartRequest
 from ..web.cookie import is_refresh_token
 from ..web.data._entries import encode_value
 from ..web.guard import Guard
@@ -25,7 +23,7 @@ from ..web.identity import REPLACED
 from ..web.state import StepUpNeeded
 from ._browsers import Browsers
 from ._operations import Operations, matches
-from .feeds import ISSUER, encode
+from .feeds import ISSUER, confirmation, encode
 from .rotation import TokenReused
 from .store import EVICTED, SESSION_TTL_SECONDS, Record, Store, default_audience, parse_timestamp, timestamp
 
@@ -33,7 +31,8 @@ RESERVED_CLAIMS = re.compile(
     "acr|act|amr|aud|auth_time|azp|client_id|cnf|curfew_acr_times|curfew_change|curfew_tags|events|exp|iat|iss|jti|"
     "may_act|nbf|rev|sid|status|sub|sub_id"
 )
-UNSUPPORTED_FIELDS = frozenset({"application", "issued_before", "provider"})
+UNSUPPORTED_FIELDS = frozenset({"application", "audience", "provider"})
+"""Fields that nodes accept. This list only tells them apart from misspellings."""
 IMPERSONATION_TTL_SECONDS = 3600
 _OBJECTS = ("claims", "attributes")
 _LIMITS = frozenset({"idle_timeout_seconds", "max_age_seconds"})
@@ -42,7 +41,9 @@ TAG_MAX_BYTES = 128
 ANONYMOUS_TTL_SECONDS = 14 * 86400
 DATA_MAX_BYTES = 65_536
 OBJECT_MAX_BYTES = 4096
-USER_ID_MAX_BYTES = 255
+TEXT_MAX_BYTES = 255
+TOKEN_MIN_LENGTH = 20
+PAGE_SIZE = 100
 
 
 class RouteRequest(NamedTuple):
@@ -70,15 +71,18 @@ class Routes:
         if not self.store.feeds.is_available:
             raise Unavailable("no node responded: the fake cluster is unavailable", code="no_answer")
         path, _, query = call.path.partition("?")
-        raw_fields = {**dict(parse_qsl(query, keep_blank_values=True)), **json.loads(body or b"{}")}
+        sent = None if call.method == "PUT" else body  # The body of a PUT is the session's data.
+        raw_fields = dict(parse_qsl(query, keep_blank_values=True)) | json.loads(sent or b"{}")
         fields = {name: value for name, value in raw_fields.items() if value is not None or name in LOGIN_CRITERIA}
-        for pattern, route in _ROUTES.items():
+        for pattern, (route, implemented) in _ROUTES.items():
             if match := re.fullmatch(pattern, f"{call.method} {path}"):
+                name = unquote("".join(match.groups()))
+                if route in (Routes._revoke, Routes._change_sessions, Routes._list):
+                    _check_selector({"session_id": name} if call.method == "DELETE" else raw_fields)
+                _validate_fields(fields, implemented)
                 with self.store.lock:
-                    name = unquote("".join(match.groups()))
-                    if route in (Routes._revoke, Routes._change_sessions, Routes._list):
-                        _check_selector({"session_id": name} if call.method == "DELETE" else raw_fields)
-                    return route(self, RouteRequest(name, fields, call.bearer, audience, body or b""))
+                    response = route(self, RouteRequest(name, fields, call.bearer, audience, body or b""))
+                return {**response, "confirmed": confirmation()} if fields.get("confirm") == "everywhere" else response
         raise _unsupported_error(f"{call.method} {path}")
 
     def open_feed(self, settings: Settings) -> Feed:
@@ -87,45 +91,41 @@ class Routes:
 
     def start_session(self, members: dict[str, Any], audience: str | None) -> Record:
         """Validates the fields and stores the session."""
-        _validate_fields(members, [*StartRequest.__annotations__, "user_id", "replaces_token", "data_changes"])
+        _validate_fields(members, _LOGIN_FIELDS)
         check_id_token(members)
         check_selector(members, LOGIN_CRITERIA)
         if "id_token" in members and "user_id" not in members:
-            raise _problem(400, "invalid_field", "id_token is for a login; send it with user_id")
-        ttl_seconds = members.get("ttl_seconds", SESSION_TTL_SECONDS)
-        if members.get("cap_lifetimes"):
-            ttl_seconds = min(ttl_seconds, SESSION_TTL_SECONDS)
-        if not isinstance(ttl_seconds, int) or not 0 < ttl_seconds <= SESSION_TTL_SECONDS:
-            raise _problem(400, "invalid_field", f"ttl_seconds must be from 1 to {SESSION_TTL_SECONDS}")
+            raise _invalid_field("id_token is for a login; send it with user_id")
+        ttl_seconds = _lifetime(members, "ttl_seconds") or SESSION_TTL_SECONDS
         if not isinstance(members.get("user_id", "a visitor"), str):
-            raise _problem(400, "invalid_field", "user_id must be a string")
-        if not 0 < len((user_id := members.get("user_id", "a visitor")).encode()) <= USER_ID_MAX_BYTES or re.search(
-            "[\x00-\x1f\x7f-\x9f]", user_id
-        ):
+            raise _invalid_field("user_id must be a string")
+        if not _is_text(members.get("user_id", "a visitor"), TEXT_MAX_BYTES):
             raise _problem(400, "user_id_invalid", "user_id is empty, is too long, or contains control characters")
         if members.get("provisional") and members.keys() & {"factors", "claims", "rotation", "actor"}:
-            raise _problem(400, "invalid_field", "provisional excludes factors, claims, rotation, and actor")
+            raise _invalid_field("provisional excludes factors, claims, rotation, and actor")
         _check_objects(members)
         if members.get("rotation") and ("user_id" not in members or members.keys() & {"actor", "session_token"}):
-            raise _problem(400, "invalid_field", "rotation requires user_id and excludes actor and session_token")
+            raise _invalid_field("rotation requires user_id and excludes actor and session_token")
         if (inherits := members.get("inherit_data")) and "replaces_token" not in members:
-            raise _problem(400, "invalid_field", "inherit_data requires replaces_token")
+            raise _invalid_field("inherit_data requires replaces_token")
         browser_id = members.get("browser_id")
         may_combine = inherits or browser_id or "replaces_token" not in members
         if "visitor_token" in members and not ("user_id" in members and may_combine):
-            raise _problem(400, "invalid_field", "visitor_token requires user_id, and inherit_data with replaces_token")
+            raise _invalid_field("visitor_token requires user_id, and inherit_data with replaces_token")
         limit = members.get("sessions_per_user_max")
         if limit is not None and (
             type(limit) is not int or limit < 1 or "user_id" not in members or "actor" in members
         ):
-            raise _problem(400, "invalid_field", "sessions_per_user_max must be at least 1, with user_id and no actor")
+            raise _invalid_field("sessions_per_user_max must be at least 1, with user_id and no actor")
         limit_tag = members.get("sessions_per_user_tag")
         if limit_tag is not None and limit_tag not in members.get("tags", ()):
-            raise _problem(400, "invalid_field", "sessions_per_user_tag must be in tags")
+            raise _invalid_field("sessions_per_user_tag must be in tags")
+        if not re.fullmatch("[A-Za-z0-9+/_=-]*", members.get("data", "")):
+            raise _invalid_field("data must be Base64")
         data = base64.b64decode(members.get("data", "") + "==")  # Nodes don't require padding.
         if len(data) > DATA_MAX_BYTES:
             raise _problem(400, "session_data_too_large", "data exceeds session_data_max_bytes")
-        if "user_id" not in members:
+        if "user_id" not in members and not browser_id:
             ttl_seconds = min(ttl_seconds, ANONYMOUS_TTL_SECONDS)
         self._release_token(members.get("session_token"))
         now = timestamp()
@@ -147,13 +147,11 @@ class Routes:
             session["provisional_user_id"] = members["user_id"]
         if actor := members.get("actor"):
             staff = self._find_active_session(actor).session
-            session["actor"] = {
-                "user_id": staff["user_id"],
-                "session_id": staff["session_id"],
-                "reason": actor["reason"],
-            }
+            if not actor.get("reason"):
+                raise _invalid_field("actor requires a reason")
+            session["actor"] = {"reason": actor["reason"], **{name: staff[name] for name in ("user_id", "session_id")}}
         if "user_id" not in members and (members.get("tags") or "max_age_seconds" in members):
-            raise _problem(400, "invalid_field", "tags and max_age_seconds require user_id")
+            raise _invalid_field("tags and max_age_seconds require user_id")
         _set_tags(session, members)
         if "user_id" in members:
             members = self._include_changes(session, members)
@@ -213,7 +211,7 @@ class Routes:
         return {**self._with_jwt(record, request), **record.token_field()}
 
     def _refresh(self, request: RouteRequest) -> Any:
-        token = _validate_fields(request.members, ["refresh_token"]).get("refresh_token")
+        token = request.members.get("refresh_token")
         if not is_refresh_token(token):
             raise _problem(401, "token_invalid", "the refresh token is malformed")
         record = _require_active(self._find_session({"session_token": token}, 401))
@@ -227,7 +225,7 @@ class Routes:
         return {**self._with_jwt(record, request), **({"refresh_token": successor} if successor else {})}
 
     def _authenticate(self, request: RouteRequest) -> Any:
-        fields = _validate_fields(request.members, AuthenticateRequest.__annotations__)
+        fields = request.members
         record = self._find_presented_session(fields)
         if record.rotation:
             self._require_current(record, fields["session_jwt"])
@@ -236,7 +234,7 @@ class Routes:
             raise StepUpNeeded(*guard, record.login_claims())
         if fields.get("touch") is not False:
             record.touch()
-        record.ttl_ends_at = max(record.ttl_ends_at, timestamp(fields.get("extend_seconds", 0)))
+        record.ttl_ends_at = max(record.ttl_ends_at, timestamp(_lifetime(fields, "extend_seconds") or 0))
         record.apply_limits({})
         response = self._with_jwt(record, request, fields["session_jwt"] if record.rotation else None)
         if fields.get("with_data") and record.data_version:
@@ -255,25 +253,29 @@ class Routes:
         return {"session": self._find_session({"session_id": request.name}).to_json()}
 
     def _list(self, request: RouteRequest) -> Any:
-        fields = _validate_fields(request.members, request.members)
+        fields = request.members
         records = self._select({**fields, "user_id": request.name} if request.name else fields)
-        listed = [record.to_json() for record in records if record.is_active or fields.get("status") == "all"]
-        return {"sessions": listed, "next_cursor": None}
+        # The cursor is the position of the next page's first session among the selected ones, including ended ones.
+        listed = [(at, each) for at, each in enumerate(records) if each.is_active or fields.get("status") == "all"]
+        rest = [(at, each) for at, each in listed if at >= int(fields.get("cursor", 0))]
+        limit = int(fields.get("limit", PAGE_SIZE))
+        cursor = str(rest[limit][0]) if len(rest) > limit else None
+        return {"sessions": [each.to_json() for _, each in rest[:limit]], "next_cursor": cursor}
 
     def _select(self, selector: dict[str, Any]) -> list[Record]:
         if selector.keys().isdisjoint({"user_id", "tag"}):
-            raise _problem(400, "invalid_field", "specify user_id or tag")
+            raise _invalid_field("specify user_id or tag")
         if not all(isinstance(selector.get(name, ""), str) for name in ("user_id", "tag")):
-            raise _problem(400, "invalid_field", "user_id and tag must be strings")
+            raise _invalid_field("user_id and tag must be strings")
         exempt = self.store.records.get(selector.get("except_session_id", ""))
         return [each for each in self.store.records.values() if each is not exempt and matches(selector, each.session)]
 
     def _change(self, request: RouteRequest) -> Any:
-        fields = _validate_fields(request.members, ChangeRequest.__annotations__)
+        fields = request.members
         record = self._find_updatable_session(request.name)
         self._require_current_token(record, fields.get("replaces_jwt"))
         if fields.get("replace_claims") and not fields.keys() >= {"tags", "claims"}:
-            raise _problem(400, "invalid_field", "replace_claims requires tags and claims")
+            raise _invalid_field("replace_claims requires tags and claims")
         if fields.keys() & {"claims", "tags"}:
             updated = {**record.session, **fields, "claims": _updated_claims(record, fields)}
             fields = {**self._include_changes(updated, fields), "replace_claims": True}
@@ -284,9 +286,9 @@ class Routes:
         return self._with_jwt(record, request) if "replaces_jwt" in fields else {"session": record.to_json(), **token}
 
     def _change_sessions(self, request: RouteRequest) -> Any:
-        fields = _validate_fields(request.members, ChangeSessionsRequest.__annotations__)
+        fields = request.members
         if fields.keys().isdisjoint({"claims", *_LIMITS}):
-            raise _problem(400, "invalid_field", "specify claims, idle_timeout_seconds, or max_age_seconds")
+            raise _invalid_field("specify claims, idle_timeout_seconds, or max_age_seconds")
         records = [record for record in self._select(fields) if record.is_active]
         if fields.get("dry_run"):
             return {**self.store.end([], None), "changed": len(records), "dry_run": True}
@@ -302,7 +304,7 @@ class Routes:
         """Returns the response field with the new token, if there is one."""
         must_apply_now = bool(fields.keys() & {"tags", *_LIMITS})
         if must_apply_now and fields.get("apply") == "next_jwt":
-            raise _problem(400, "invalid_field", "tags and limits always apply now")
+            raise _invalid_field("tags and limits always apply now")
         session = record.session
         previous_claims = session["claims"]
         attributes = _merge_patch(session["attributes"], fields.get("attributes", {}))
@@ -314,7 +316,7 @@ class Routes:
         record.apply_limits(fields)
         is_now = must_apply_now or previous_claims != session["claims"] or fields.get("confirm") == "everywhere"
         if not record.is_active:
-            self.store.revoke(record, "past the new limit")
+            self.store.revoke(record, "the session was already past its new limit")
         elif "add_factor" in fields:
             return self.store.replace_token(record)
         elif fields.get("apply", "now" if is_now else "next_jwt") == "now":
@@ -334,7 +336,7 @@ class Routes:
         record.data_version += 1
 
     def _read_keys(self, request: RouteRequest) -> Any:
-        fields = _validate_fields(request.members, ["session_token", "session_jwt", "browser_id", "touch"])
+        fields = request.members
         record = self._find_presented_session(fields)
         if fields.get("touch") is not False:
             record.touch()
@@ -347,8 +349,7 @@ class Routes:
         }
 
     def _change_keys(self, request: RouteRequest) -> None:
-        allowed = ["session_token", "session_jwt", "browser_id", "expect", "clear", "remove", "set"]
-        fields = _validate_fields(request.members, allowed)
+        fields = request.members
         browser_id = fields.get("browser_id")
         record = self._find_active_session(fields) if _has_credential(fields) else self._browsers.anonymous(browser_id)
         self._browsers.check(browser_id)
@@ -358,15 +359,24 @@ class Routes:
         if record is not None:
             record.data = _apply_key_changes(record.data, fields)
             record.data_version += 1
+            if record.session["user_id"] is None:
+                record.touch()
         elif fields.get("set"):
-            self.start_session({"browser_id": browser_id, "data_changes": {"set": fields["set"]}}, request.audience)
+            anonymous = {"browser_id": browser_id, "idle_timeout_seconds": ANONYMOUS_TTL_SECONDS}
+            self.start_session({**anonymous, "data_changes": {"set": fields["set"]}}, request.audience)
 
     def _revoke(self, request: RouteRequest) -> Any:
-        fields = _validate_fields(request.members, RevokeRequest.__annotations__)
+        fields = request.members
         is_operation = "user_id" in fields or "tag" in fields
+        if "issued_before" in fields and not is_operation:
+            raise _unsupported_error("issued_before without user_id or tag")
+        if "except_session_id" in fields and not is_operation:
+            raise _invalid_field("except_session_id requires user_id or tag")
+        if len(fields.get("reason", "").encode()) > TEXT_MAX_BYTES or "." not in fields.get("session_jwt", "."):
+            raise _invalid_field("reason is too long, or session_jwt is not a JWT")
         has_session = request.name or _has_credential(fields) or fields.keys() & {"session_id", "browser_id"}
         if is_operation == bool(has_session):
-            raise _problem(400, "invalid_field", "specify either one session, or user_id or tag")
+            raise _invalid_field("specify either one session, or user_id or tag")
         if is_operation:
             records = self._select(fields)
         else:
@@ -380,7 +390,7 @@ class Routes:
         if fields.get("replace_token"):
             kept = self._find_updatable_session(fields.get("except_session_id", ""))
             if kept.session["user_id"] != fields.get("user_id"):
-                raise _problem(400, "invalid_field", "replace_token requires the user_id of the kept session")
+                raise _invalid_field("replace_token requires the user_id of the kept session")
             self._operations.overlapping_changes(kept.session)
             token = self.store.replace_token(kept)
         if is_operation:
@@ -400,35 +410,30 @@ class Routes:
         return {**fields, "clock": {"now": timestamp()}}
 
     def _devices(self, request: RouteRequest) -> Any:
-        current, others = self._current_and_other_sessions(request)
-        return {"devices": [_device(record.session, is_current=record is current) for record in (current, *others)]}
+        records = self._devices_of(request)[: int(request.members.get("limit", PAGE_SIZE))]
+        return {"devices": [_device(record.session, is_current=record is records[0]) for record in records]}
 
     def _end_devices(self, request: RouteRequest) -> Any:
-        current, others = self._current_and_other_sessions(request)
-        if request.members.get("others"):
-            fields = {
-                "user_id": current.session["user_id"],
-                "except_session_id": current.session["session_id"],
-                "replace_token": request.members.get("replace_token"),
-            }
-            return self._revoke(request._replace(members={**fields, "reason": "ended by the user"}))
-        selected = [
-            record for record in (current, *others) if record.session["session_id"] == request.members.get("session_id")
-        ]
-        return self.store.end(selected, "ended by the user")
+        fields, records, reason = request.members, self._devices_of(request), "ended by the user"
+        if bool(fields.get("others")) == ("session_id" in fields):
+            raise _invalid_field("send either session_id, or others set to true")
+        if "session_id" in fields:
+            return self.store.end(
+                [each for each in records if each.session["session_id"] == fields["session_id"]], reason
+            )
+        selector = {"user_id": records[0].session["user_id"], "except_session_id": records[0].session["session_id"]}
+        return self._revoke(request._replace(members={**fields, **selector, "reason": reason}))
 
     def _metadata(self, _: RouteRequest) -> Any:
         return {"issuer": ISSUER}
 
-    def _current_and_other_sessions(self, request: RouteRequest) -> tuple[Record, list[Record]]:
+    def _devices_of(self, request: RouteRequest) -> list[Record]:
+        """Returns the caller's session, and then the user's others, newest first."""
         current = self._find_active_session({"session_token": request.bearer})
         if current.is_provisional:
             raise _problem(401, "session_not_found", "there is no such session")
-        return current, [
-            record
-            for record in self.store.of_user(current.session["user_id"])
-            if record.is_active and record is not current
-        ]
+        records = reversed(self.store.of_user(current.session["user_id"]))
+        return [current, *(record for record in records if record.is_active and record is not current)]
 
     def _with_jwt(self, record: Record, request: RouteRequest, jwt: str | None = None) -> dict[str, Any]:
         if record.session["user_id"] is None or record.is_provisional:
@@ -453,12 +458,15 @@ class Routes:
 
     def _find_presented_session(self, fields: dict[str, Any]) -> Record:
         """Returns the credential's session, or else the browser's anonymous session."""
+        if not _has_credential(fields) and "browser_id" not in fields:
+            raise _invalid_field("send session_token, session_jwt, or browser_id")
         anonymous = None if _has_credential(fields) else self._browsers.anonymous(fields.get("browser_id"))
         return anonymous or self._find_active_session(fields)
 
     def _find_active_session(self, credential: dict[str, Any]) -> Record:
-        if is_refresh_token(credential.get("session_token")):
-            raise _problem(401, "token_invalid", "a refresh token is not a session token")
+        token = credential.get("session_token")
+        if token is not None and (is_refresh_token(token) or len(token) < TOKEN_MIN_LENGTH):
+            raise _problem(401, "token_invalid", "the session token is malformed, or is a refresh token")
         record = _require_active(self._find_session(credential, 401))
         self._require_current_token(record, credential.get("session_jwt"))
         return record
@@ -468,26 +476,46 @@ class Routes:
             raise _problem(401, "session_not_found", "the session's token was replaced", replaced=True)
 
 
-_ROUTES = {
-    "POST /v1/sessions": Routes._start,
-    "POST /v1/sessions/authenticate": Routes._authenticate,
-    "POST /v1/sessions/data": Routes._change_keys,
-    "POST /v1/sessions/data/read": Routes._read_keys,
-    "POST /v1/sessions/refresh": Routes._refresh,
-    "POST /v1/sessions/revoke": Routes._revoke,
-    "POST /v1/sessions/change": Routes._change_sessions,
-    "GET /v1/sessions": Routes._list,
-    "POST /v1/sessions/explain": Routes._explain,
-    "GET /v1/sessions/([^/]+)": Routes._get,
-    "PATCH /v1/sessions/([^/]+)": Routes._change,
-    "GET /v1/sessions/([^/]+)/data": Routes._get_data,
-    "PUT /v1/sessions/([^/]+)/data": Routes._put_data,
-    "DELETE /v1/sessions/([^/]+)": Routes._revoke,
-    "GET /v1/users/([^/]+)/sessions": Routes._list,
-    "GET /v1/devices": Routes._devices,
-    "POST /v1/devices/end": Routes._end_devices,
-    "GET /.well-known/openid-configuration": Routes._metadata,
+_CREDENTIAL = "session_token session_jwt"
+_SELECTOR = "user_id tag issued_before except_session_id all_applications"
+_LOGIN_FIELDS = """user_id provisional claims attributes tags factors audience ttl_seconds idle_timeout_seconds actor
+    max_age_seconds cap_lifetimes rotation id_token session_token replaces_token visitor_token browser_id data
+    data_changes inherit_data sessions_per_user_max sessions_per_user_tag"""
+_AUTHENTICATE_FIELDS = f"""{_CREDENTIAL} browser_id consistency required_acr max_factor_age_seconds extend_seconds
+    cap_lifetimes touch with_data"""
+_REVOKE_FIELDS = f"{_CREDENTIAL} {_SELECTOR} session_id browser_id replace_token reason confirm dry_run consistency"
+_CHANGE_FIELDS = "claims idle_timeout_seconds max_age_seconds confirm"
+_SINGLE_CHANGE_FIELDS = f"{_CHANGE_FIELDS} replace_claims attributes tags add_factor apply replaces_jwt"
+_NESTED_FIELDS = {
+    "factors": "method at",
+    "add_factor": "method at",
+    "actor": f"{_CREDENTIAL} session_id reason",
+    "data_changes": "clear remove set",
 }
+_ROUTES = {
+    "POST /v1/sessions": (Routes._start, _LOGIN_FIELDS),
+    "POST /v1/sessions/authenticate": (Routes._authenticate, _AUTHENTICATE_FIELDS),
+    "POST /v1/sessions/data": (Routes._change_keys, f"{_CREDENTIAL} browser_id expect clear remove set"),
+    "POST /v1/sessions/data/read": (Routes._read_keys, f"{_CREDENTIAL} browser_id touch"),
+    "POST /v1/sessions/refresh": (Routes._refresh, "refresh_token"),
+    "POST /v1/sessions/revoke": (Routes._revoke, _REVOKE_FIELDS),
+    "POST /v1/sessions/change": (Routes._change_sessions, f"{_SELECTOR} {_CHANGE_FIELDS} dry_run"),
+    "GET /v1/sessions": (Routes._list, "user_id tag issued_before except_session_id limit cursor consistency"),
+    "POST /v1/sessions/explain": (Routes._explain, f"{_CREDENTIAL} session_id consistency"),
+    "GET /v1/sessions/([^/]+)": (Routes._get, "consistency"),
+    "PATCH /v1/sessions/([^/]+)": (Routes._change, _SINGLE_CHANGE_FIELDS),
+    "GET /v1/sessions/([^/]+)/data": (Routes._get_data, "consistency"),
+    "PUT /v1/sessions/([^/]+)/data": (Routes._put_data, ""),
+    "DELETE /v1/sessions/([^/]+)": (Routes._revoke, "reason confirm"),
+    "GET /v1/users/([^/]+)/sessions": (Routes._list, "status limit cursor consistency"),
+    "GET /v1/devices": (Routes._devices, "limit consistency"),
+    "POST /v1/devices/end": (Routes._end_devices, "session_id others replace_token"),
+    "GET /.well-known/openid-configuration": (Routes._metadata, ""),
+}
+"""Each route's handler, and the query parameters and body fields that it implements.
+
+The fake refuses all others, because a test that relied on an ignored field could pass here and fail on a real node.
+"""
 
 
 def _require_active(record: Record) -> Record:
@@ -507,10 +535,10 @@ def _check_selector(fields: dict[str, Any]) -> None:
     try:
         check_selector(fields)
     except (TypeError, ValueError) as error:
-        raise _problem(400, "invalid_field", str(error)) from None
+        raise _invalid_field(str(error)) from None
     for name in fields.keys() & {"session_id", "except_session_id"}:
         if not SESSION_ID.fullmatch(str(fields[name])):
-            raise _problem(400, "invalid_field", f"{name} is not a session ID")
+            raise _invalid_field(f"{name} is not a session ID")
 
 
 def _check_size(data: bytes) -> bytes:
@@ -538,12 +566,15 @@ def _set_tags(session: dict[str, Any], fields: dict[str, Any]) -> None:
         session.pop("tags", None)
 
 
-def _is_tag(tag: object) -> bool:
-    return (
-        isinstance(tag, str)
-        and len(tag.encode()) <= TAG_MAX_BYTES
-        and bool(re.fullmatch("[^\x00-\x1f\x7f-\x9f]+", tag))
-    )
+def _is_text(value: object, max_bytes: int = TAG_MAX_BYTES) -> bool:
+    is_short = isinstance(value, str) and len(value.encode()) <= max_bytes
+    return is_short and bool(re.fullmatch("[^\x00-\x1f\x7f-\x9f]+", str(value)))
+
+
+def _lifetime(fields: dict[str, Any], name: str) -> int | None:
+    if fields.get(name, 0) > SESSION_TTL_SECONDS and not fields.get("cap_lifetimes"):
+        raise _problem(400, "above_policy_cap", f"{name} may be at most {SESSION_TTL_SECONDS}")
+    return min(int(fields[name]), SESSION_TTL_SECONDS) if name in fields else None
 
 
 def _apply_key_changes(data: bytes, changes: dict[str, Any]) -> bytes:
@@ -560,23 +591,34 @@ def _parse_entries(data: bytes) -> dict[str, str]:
     raise _problem(409, "conflict", "the session's data is not a JSON object of strings")
 
 
-def _validate_fields(fields: dict[str, Any], allowed: Iterable[str]) -> dict[str, Any]:
-    if unknown := fields.keys() - set(allowed):
-        raise _problem(400, "unknown_field", f"there is no field {min(unknown)}")
-    if unsupported := fields.keys() & (UNSUPPORTED_FIELDS - ({"issued_before"} if "user_id" in fields else set())):
-        raise _unsupported_error(f"the field {min(unsupported)}")
+def _validate_fields(fields: dict[str, Any], implemented: str) -> None:
+    for name in sorted(fields.keys() - implemented.split()):
+        if name in UNSUPPORTED_FIELDS:
+            raise _unsupported_error(f"the field {name} in this request")
+        raise _problem(400, "unknown_field", f"there is no field {name}")
+    for name in fields.keys() & _NESTED_FIELDS:
+        for nested in fields[name] if name == "factors" else [fields[name]]:
+            _validate_fields(nested, _NESTED_FIELDS[name])
+    if implemented == _NESTED_FIELDS["factors"] and not re.fullmatch("[!-~]{1,64}", fields.get("method", "")):
+        raise _invalid_field("a factor's method must be 1 to 64 visible ASCII characters")
+    if fields.get("dry_run") and fields.get("confirm") == "everywhere":
+        raise _invalid_field("a dry run can't be confirmed everywhere")
     tags = fields.get("tags", [])
-    if not (isinstance(tags, list) and all(map(_is_tag, tags)) and len(set(tags)) <= TAGS_MAX):
-        raise _problem(400, "invalid_field", f"tags must be at most {TAGS_MAX} strings of 1 to {TAG_MAX_BYTES} bytes")
-    if any(type(fields[name]) is not int or fields[name] < 1 for name in fields.keys() & _LIMITS):
-        raise _problem(400, "invalid_field", "idle_timeout_seconds and max_age_seconds must be at least 1")
+    if not (isinstance(tags, list) and all(map(_is_text, tags)) and len(set(tags)) <= TAGS_MAX):
+        raise _invalid_field(f"tags must be at most {TAGS_MAX} strings of 1 to {TAG_MAX_BYTES} bytes")
+    for name in fields.keys() & {*_LIMITS, "ttl_seconds", "extend_seconds"}:
+        if type(fields[name]) is not int or fields[name] < 1:
+            raise _invalid_field(f"{name} must be at least 1")
     for name in filter(RESERVED_CLAIMS.fullmatch, fields.get("claims", ())):
-        raise _problem(400, "invalid_field", f"claims.{name} is reserved: Curfew sets this claim; use another name")
-    return fields
+        raise _invalid_field(f"claims.{name} is reserved: Curfew sets this claim; use another name")
 
 
 def _unsupported_error(feature: str) -> NotImplementedError:
     return NotImplementedError(f"the fake cluster in curfew.testing does not support {feature}; test with a real node")
+
+
+def _invalid_field(detail: str) -> CurfewError:
+    return _problem(400, "invalid_field", detail)
 
 
 def _problem(status: int, code: str, detail: str, **fields: object) -> CurfewError:

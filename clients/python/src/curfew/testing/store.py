@@ -228,8 +228,10 @@ class Store:
 
     def _end_impersonations(self, staff: Record) -> None:
         session_id = staff.session["session_id"]
-        records = self.records.values()
-        self.end([each for each in records if each.session.get("actor", {}).get("session_id") == session_id], None)
+        records = [
+            each for each in self.records.values() if each.session.get("actor", {}).get("session_id") == session_id
+        ]
+        self.end(records, "the session of the actor has ended")
 
 
 def _digest(tags: list[str]) -> str:

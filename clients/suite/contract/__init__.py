@@ -1,0 +1,1 @@
+"""Checks that each SDK's fake cluster either responds like a real node or refuses the call."""
