@@ -13,11 +13,16 @@ import type { StartRequest } from "../client/api.js";
 import { Client } from "../client/client.js";
 import { SettingsError } from "../errors.js";
 import type { Settings } from "../settings.js";
-import { type AuthSession, Store } from "./store.js";
+import { loginMethods } from "./factors.js";
+import { type AuthSession, type LoginOptionsCallback, Store } from "./store.js";
 
-const PASSWORD_PATH = /^\/(?:sign-in\/(?:email|username|phone-number)|sign-up\/email|change-password)$/;
 const SECOND_FACTOR_PATH = /^\/two-factor\/verify-(?:totp|otp|backup-code)$/;
 const MEMBER_PATH = /^\/organization\/(?:update-member-role|remove-member|leave)$/;
+
+export interface PluginOptions extends Settings {
+  /** Returns a login's limits, and its additional claims and tags. It runs again when the organization or a role changes. */
+  loginOptions?: LoginOptionsCallback | undefined;
+}
 
 export interface CurfewPlugin extends BetterAuthPlugin {
   id: "curfew";
@@ -37,7 +42,7 @@ export interface CurfewPlugin extends BetterAuthPlugin {
  * const auth = betterAuth({ database, plugins: [curfew(), organization()] });
  * ```
  */
-export function curfew(settings?: Settings): CurfewPlugin {
+export function curfew({ loginOptions, ...settings }: PluginOptions = {}): CurfewPlugin {
   const client = new Client(settings);
   let store: Store;
   const startSession = async (session: AuthSession, ctx: GenericEndpointContext | null): Promise<void> => {
@@ -47,7 +52,7 @@ export function curfew(settings?: Settings): CurfewPlugin {
     id: "curfew",
     init(context) {
       checkOptions(context.options);
-      store = new Store(client, context);
+      store = new Store(client, context, loginOptions);
       const options = {
         secondaryStorage: store.storage,
         verification: { storeInDatabase: true },
@@ -109,7 +114,7 @@ async function describeLogin(
   const path = ctx?.path ?? "";
   const token = ctx?.context.session?.session.token ?? "";
   if (session.impersonatedBy) return { actor: { session_token: token, reason: "Better Auth's admin plugin" } };
-  if (!path.startsWith("/two-factor/")) return { factors: PASSWORD_PATH.test(path) ? [{ method: "pwd" }] : [] };
+  if (!path.startsWith("/two-factor/")) return { factors: loginMethods(ctx).map((method) => ({ method })) };
   // The two-factor plugin either completes a password login, or replaces the current session when it is set up.
   const earlier = token === "" ? [{ method: "pwd" }] : (await store.find(token))?.session.factors;
   if (earlier === undefined) throw new APIError("UNAUTHORIZED");

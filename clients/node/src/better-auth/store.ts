@@ -2,7 +2,7 @@
 import { getCurrentAdapter, tryGetCurrentAuthEndpointContext } from "@better-auth/core/context";
 import type { AuthContext, SecondaryStorage, Session } from "better-auth";
 import { symmetricDecrypt, symmetricEncrypt } from "better-auth/crypto";
-import type { StartRequest } from "../client/api.js";
+import type { ChangeRequest, StartRequest } from "../client/api.js";
 import type { AuthenticatedSession, Client } from "../client/client.js";
 import type { Selector } from "../client/selector.js";
 import { CurfewError, hasCode, LoginRequired } from "../errors.js";
@@ -18,10 +18,18 @@ const SYNC_ATTEMPTS = 5;
 
 export type AuthSession = Session & { activeOrganizationId?: string | null; impersonatedBy?: string | null };
 type Login = AuthenticatedSession & { stored: AuthSession };
+type Membership = Record<"org" | "role" | "user_role", string | undefined>;
+type Limit = "idle_timeout_seconds" | "max_age_seconds" | "sessions_per_user_max" | "sessions_per_user_tag";
+type LoginOptions = Pick<StartRequest, "claims" | "tags" | Limit>;
+
+export type LoginOptionsCallback = (
+  login: Membership & { session: AuthSession },
+) => LoginOptions | Promise<LoginOptions>;
 
 export class Store {
   readonly #client: Client;
   readonly #context: AuthContext;
+  readonly #loginOptions: LoginOptionsCallback | undefined;
 
   /** Saves only update sessions that `start` has created, so a slow request can't restore one that has ended. */
   readonly storage: SecondaryStorage = {
@@ -43,21 +51,26 @@ export class Store {
     increment: rejectOtherData,
   };
 
-  constructor(client: Client, context: AuthContext) {
+  constructor(client: Client, context: AuthContext, loginOptions?: LoginOptionsCallback) {
     this.#client = client;
     this.#context = context;
+    this.#loginOptions = loginOptions;
   }
 
   async start(session: AuthSession, login: Pick<StartRequest, "actor" | "factors">): Promise<void> {
-    const { org, role, user_role } = await this.#readClaims(session);
+    const options = await this.#describe(session, await this.#readClaims(session));
+    if (login.actor) {
+      // An impersonation must not evict the user's own sessions.
+      delete options.sessions_per_user_max;
+      delete options.sessions_per_user_tag;
+    }
     await this.#client.start({
+      ...options,
       ...login,
       user_id: session.userId,
       session_token: session.token,
       ttl_seconds: Math.ceil((session.expiresAt.getTime() - Date.now()) / 1000),
       cap_lifetimes: true,
-      claims: { org, role, user_role },
-      tags: org === undefined ? [] : [`org:${org}`],
       attributes: {
         ...(session.ipAddress && { ip_address: session.ipAddress }),
         ...(session.userAgent && { user_agent: session.userAgent.slice(0, 512) }),
@@ -86,10 +99,7 @@ export class Store {
       const claims = await this.#readClaims(login.stored);
       const changes = Object.entries(claims).filter(([name, value]) => login.session.claims[name] !== value);
       if (changes.length === 0) return login;
-      const tags = (login.session.tags ?? []).filter((tag) => !tag.startsWith("org:"));
-      if (claims.org !== undefined) tags.push(`org:${claims.org}`);
-      const patch = Object.fromEntries(Object.entries(claims).map(([name, value]) => [name, value ?? null]));
-      await this.#client.change(login.session.session_id, { claims: patch, tags }).catch(ignoreEnded);
+      await this.#client.change(login.session.session_id, await this.#changeFor(login, claims)).catch(ignoreEnded);
     }
     throw new CurfewError("the session's claims keep changing; try again", { code: "conflict", status: 409 });
   }
@@ -131,7 +141,29 @@ export class Store {
     return references;
   }
 
-  async #readClaims(session: AuthSession): Promise<Record<"org" | "role" | "user_role", string | undefined>> {
+  async #describe(
+    session: AuthSession,
+    membership: Membership,
+  ): Promise<LoginOptions & { claims: Membership; tags: string[] }> {
+    const options = await this.#loginOptions?.({ ...membership, session });
+    const tags = [...(membership.org === undefined ? [] : [`org:${membership.org}`]), ...(options?.tags ?? [])];
+    return { ...options, claims: { ...options?.claims, ...membership }, tags };
+  }
+
+  /** The callback's earlier claims and tags may depend on the previous organization or role, so none of them stays. */
+  async #changeFor({ session, stored }: Login, membership: Membership): Promise<ChangeRequest> {
+    const {
+      claims,
+      tags,
+      idle_timeout_seconds = null,
+      max_age_seconds = null,
+    } = await this.#describe(stored, membership);
+    if (this.#loginOptions) return { claims, replace_claims: true, tags, idle_timeout_seconds, max_age_seconds };
+    const patch = Object.fromEntries(Object.entries(membership).map(([name, value]) => [name, value ?? null]));
+    return { claims: patch, tags: [...(session.tags ?? []).filter((tag) => !tag.startsWith("org:")), ...tags] };
+  }
+
+  async #readClaims(session: AuthSession): Promise<Membership> {
     const adapter = await getCurrentAdapter(this.#context.adapter);
     const findRow = (model: string, fields: Record<string, string>) => {
       const where = Object.entries(fields).map(([field, value]) => ({ field, value }));

@@ -1,23 +1,44 @@
 import assert from "node:assert/strict";
-import { randomUUID } from "node:crypto";
+import { createHash, generateKeyPairSync, randomUUID, sign } from "node:crypto";
 import { DatabaseSync } from "node:sqlite";
 import { after, before, describe, test } from "node:test";
+import { passkey } from "@better-auth/passkey";
 import { betterAuth, type BetterAuthOptions } from "better-auth";
+import { APIError } from "better-auth/api";
 import { applySetCookies } from "better-auth/cookies";
 import { getMigrations } from "better-auth/db/migration";
-import { admin, bearer, organization, twoFactor } from "better-auth/plugins";
+import {
+  admin,
+  anonymous,
+  bearer,
+  emailOTP,
+  genericOAuth,
+  magicLink,
+  organization,
+  phoneNumber,
+  twoFactor,
+} from "better-auth/plugins";
 import { decodeJwt } from "jose";
-import { curfew } from "../../src/better-auth/index.js";
+import { curfew, type PluginOptions } from "../../src/better-auth/index.js";
 import { Client, Refused, type Settings, Verifier } from "../../src/index.js";
 import { Cluster, missingBinary, waitUntil } from "../support/cluster.js";
 
-const ORIGIN = "http://127.0.0.1";
+const ORIGIN = "http://localhost";
 const password = "a long password";
 
-async function createSite(settings: Settings) {
+async function createSite(settings: PluginOptions) {
   const database = new DatabaseSync(":memory:");
   const codes: string[] = [];
   const sendOTP = ({ otp }: { otp: string }): void => void codes.push(otp);
+  const provider = {
+    providerId: "company",
+    clientId: "shop",
+    authorizationUrl: `${ORIGIN}/authorize`,
+    tokenUrl: `${ORIGIN}/token`,
+    getToken: () => Promise.resolve({ accessToken: "unused" }),
+    getUserInfo: () =>
+      Promise.resolve({ id: randomUUID(), name: "Ada", email: `${randomUUID()}@example.com`, emailVerified: true }),
+  };
   const options = {
     baseURL: ORIGIN,
     secret: "9d41c7b0e25f4a8c93b6f1d07e5a2c48",
@@ -30,7 +51,22 @@ async function createSite(settings: Settings) {
         verify: (login) => Promise.resolve(login.hash === login.password),
       },
     },
-    plugins: [curfew(settings), organization(), admin(), twoFactor({ otpOptions: { sendOTP } }), bearer()],
+    plugins: [
+      curfew(settings),
+      organization(),
+      admin(),
+      twoFactor({ otpOptions: { sendOTP } }),
+      bearer(),
+      anonymous(),
+      emailOTP({ sendVerificationOTP: ({ otp }) => Promise.resolve(sendOTP({ otp })) }),
+      genericOAuth({ config: [provider] }),
+      magicLink({ sendMagicLink: ({ token }) => void codes.push(token) }),
+      passkey(),
+      phoneNumber({
+        sendOTP: ({ code }) => void codes.push(code),
+        signUpOnVerification: { getTempEmail: (number) => `${number}@example.com` },
+      }),
+    ],
   } satisfies BetterAuthOptions;
   await (await getMigrations(options)).runMigrations();
   return { auth: betterAuth(options), database, codes };
@@ -88,16 +124,47 @@ class Browser {
   }
 }
 
+/** Registers an Ed25519 passkey, and signs a challenge as an authenticator would. */
+async function signInWithPasskey(site: Site, userId: string, isUserVerified: boolean): Promise<Browser> {
+  const { publicKey, privateKey } = generateKeyPairSync("ed25519");
+  const coseHeader = Buffer.from("a4010103272006215820", "hex");
+  const coseKey = Buffer.concat([coseHeader, publicKey.export({ type: "spki", format: "der" }).subarray(-32)]);
+  const id = randomUUID();
+  const row = {
+    userId,
+    credentialID: id,
+    publicKey: coseKey.toString("base64"),
+    counter: 0,
+    deviceType: "multiDevice",
+    backedUp: false,
+  };
+  await (await site.auth.$context).adapter.create({ model: "passkey", data: row });
+
+  const browser = new Browser(site);
+  const { challenge } = await browser.call<{ challenge: string }>("/passkey/generate-authenticate-options");
+  const sha256 = (data: Buffer | string): Buffer => createHash("sha256").update(data).digest();
+  const clientData = Buffer.from(JSON.stringify({ type: "webauthn.get", challenge, origin: ORIGIN }));
+  const data = Buffer.concat([sha256("localhost"), Buffer.of(isUserVerified ? 0x05 : 0x01), Buffer.alloc(4)]);
+  const response = {
+    clientDataJSON: clientData.toString("base64url"),
+    authenticatorData: data.toString("base64url"),
+    signature: sign(null, Buffer.concat([data, sha256(clientData)]), privateKey).toString("base64url"),
+  };
+  await browser.call("/passkey/verify-authentication", { response: { id, rawId: id, type: "public-key", response } });
+  return browser;
+}
+
 describe("Better Auth", { skip: missingBinary }, () => {
   let cluster: Cluster;
   let client: Client;
   let verifier: Verifier;
+  let settings: Settings;
   let site: Site;
 
   before(async () => {
     cluster = await Cluster.start();
     const { key } = (await cluster.admin("POST", "/admin/v1/applications", { name: "shop" })) as { key: string };
-    const settings = { nodes: cluster.urls, apiKey: key, audience: "shop" };
+    settings = { nodes: cluster.urls, apiKey: key, audience: "shop" };
     client = new Client(settings);
     verifier = new Verifier(settings);
     await verifier.ready();
@@ -126,6 +193,11 @@ describe("Better Auth", { skip: missingBinary }, () => {
     for (const jwt of jwts) assert.ok(isAccepted(jwt));
     await action();
     for (const jwt of jwts) await waitUntil("the JWT is rejected", () => !isAccepted(jwt));
+  }
+
+  async function lifetimeSeconds(jwt: string): Promise<number> {
+    const { session } = await client.authenticate({ session_jwt: jwt });
+    return Math.floor((Date.parse(session.expires_at) - Date.parse(session.started_at)) / 1000);
   }
 
   async function signUpStaff(): Promise<Browser> {
@@ -271,6 +343,112 @@ describe("Better Auth", { skip: missingBinary }, () => {
     assert.deepEqual(await earlier.claims("amr"), [["pwd"]]);
     await enterCode(earlier);
     assert.equal((await ada.call<unknown[]>("/list-sessions")).length, 3);
+  });
+
+  const logins: [string, string[], (browser: Browser) => Promise<unknown>][] = [
+    [
+      "a social login",
+      ["fed"],
+      async (browser) => {
+        const { url } = await browser.call<{ url: string }>("/sign-in/social", { provider: "company" });
+        await browser.send(`/callback/company?code=unused&state=${new URL(url).searchParams.get("state") ?? ""}`);
+      },
+    ],
+    [
+      "a magic link",
+      ["email"],
+      async (browser) => {
+        await browser.call("/sign-in/magic-link", { email: browser.email });
+        await browser.call(`/magic-link/verify?token=${site.codes.at(-1) ?? ""}`);
+      },
+    ],
+    [
+      "an emailed code",
+      ["otp"],
+      async (browser) => {
+        await browser.call("/email-otp/send-verification-otp", { email: browser.email, type: "sign-in" });
+        await browser.call("/sign-in/email-otp", { email: browser.email, otp: site.codes.at(-1) });
+      },
+    ],
+    [
+      "a texted code",
+      ["sms"],
+      async (browser) => {
+        await browser.call("/phone-number/send-otp", { phoneNumber: "2025550100" });
+        await browser.call("/phone-number/verify", { phoneNumber: "2025550100", code: site.codes.at(-1) });
+      },
+    ],
+    ["an unknown endpoint", [], (browser) => browser.call("/sign-in/anonymous", {})],
+  ];
+  for (const [name, methods, logIn] of logins)
+    test(`${name} gives the factors [${methods.join()}]`, async () => {
+      const browser = new Browser(site);
+      await logIn(browser);
+      const [acr, amr] = await browser.claims("acr", "amr");
+      assert.deepEqual([acr, amr ?? []], ["aal1", methods]);
+    });
+
+  test("a passkey reaches aal2 only if it has verified the user", async () => {
+    const { userId } = await signUp();
+    assert.deepEqual(await (await signInWithPasskey(site, userId, false)).claims("acr", "amr"), ["aal1", ["swk"]]);
+    const [acr, amr] = await (await signInWithPasskey(site, userId, true)).claims("acr", "amr");
+    assert.equal(acr, "aal2");
+    assert.ok(["swk", "user"].every((method) => (amr as string[]).includes(method)));
+  });
+
+  test("the callback's limits, claims, and tags apply to a login", async () => {
+    const limitedSite = await createSite({
+      ...settings,
+      loginOptions: ({ session, user_role }) =>
+        Promise.resolve({
+          claims: { seen: [session.userId, user_role], user_role: "admin" },
+          tags: ["plan:free"],
+          max_age_seconds: 3600,
+          sessions_per_user_max: 1,
+          sessions_per_user_tag: "plan:free",
+        }),
+    });
+    const ada = await new Browser(limitedSite).signUp();
+    assert.deepEqual(await ada.claims("seen", "user_role"), [[ada.userId, "user"], "user"]);
+    assert.ok((await lifetimeSeconds(await ada.jwt())) <= 3600);
+    const staff = await new Browser(limitedSite).signUp();
+    limitedSite.database.prepare("UPDATE user SET role = 'admin' WHERE id = ?").run(staff.userId);
+    await staff.call("/admin/impersonate-user", { userId: ada.userId });
+    await assertEnds([await ada.jwt()], () => ada.signInElsewhere());
+    assert.equal(await ada.isLoggedIn(), false);
+  });
+
+  test("a switch replaces the callback's claims and tags, and applies its limits", async () => {
+    const limitedSite = await createSite({
+      ...settings,
+      loginOptions: ({ org }) =>
+        org === undefined
+          ? { claims: { personal: true }, tags: ["personal"] }
+          : { claims: { plan: "pro" }, tags: ["plan:pro"], max_age_seconds: 3600, sessions_per_user_max: 5 },
+    });
+    const ada = await new Browser(limitedSite).signUp();
+    assert.ok((await lifetimeSeconds(await ada.jwt())) > 3600);
+    const { id: org } = await ada.call<{ id: string }>("/organization/create", { name: "A", slug: randomUUID() });
+    assert.deepEqual(await ada.claims("org", "role", "plan", "personal"), [org, "owner", "pro", undefined]);
+    const { session } = await client.authenticate({ session_jwt: await ada.jwt() });
+    assert.deepEqual(session.tags?.toSorted(), [`org:${org}`, "plan:pro"]);
+    assert.ok((await lifetimeSeconds(await ada.jwt())) <= 3600);
+    await ada.call("/organization/set-active", { organizationId: null });
+    assert.deepEqual(await ada.claims("org", "role", "plan", "personal"), [undefined, undefined, undefined, true]);
+  });
+
+  test("a callback that throws stops a login, and a switch gets no JWT", async (context) => {
+    context.mock.method(console, "error", () => undefined);
+    let isSuspended = false;
+    const loginOptions = () => (isSuspended ? Promise.reject(new APIError("FORBIDDEN")) : {});
+    const suspendedSite = await createSite({ ...settings, loginOptions });
+    const ada = await new Browser(suspendedSite).signUp();
+    isSuspended = true;
+    const other = new Browser(suspendedSite);
+    assert.equal((await other.send("/sign-in/email", { email: ada.email, password })).status, 403);
+    assert.equal(await other.isLoggedIn(), false);
+    await ada.send("/organization/create", { name: "A", slug: randomUUID() });
+    assert.equal((await ada.send("/curfew/jwt")).status, 403);
   });
 
   test("an impersonation has an actor, and ends with the staff member's login", async () => {
