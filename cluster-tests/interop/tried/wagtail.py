@@ -15,6 +15,22 @@ from tried.site import Site, Store
 PASSWORD = secrets.token_hex(8)
 USERS = ["ada", "bea"]
 ADD_USERS = f"for name in {USERS}: User.objects.create_superuser(name, password='{PASSWORD}', first_name=name)"
+SINGLE_NODE_CACHE = """
+import os
+
+import redis
+from redis.backoff import ConstantBackoff
+from redis.retry import Retry
+
+url, errors = os.environ["REDIS_URL"], (redis.ConnectionError, redis.TimeoutError)
+tls = {"ssl_ca_certs": os.environ.get("CURFEW_CA_FILE")} if url.startswith("rediss:") else {}
+retries = {"retry": Retry(ConstantBackoff(0.1), 300, errors), "retry_on_error": errors}
+CACHES = {
+    "default": {"BACKEND": "django.core.cache.backends.locmem.LocMemCache"},
+    "sessions": {"BACKEND": "django.core.cache.backends.redis.RedisCache", "LOCATION": url, "OPTIONS": tls | retries},
+}
+SESSION_CACHE_ALIAS = "sessions"
+"""
 SETTINGS = """
 PASSWORD_HASHERS = ["django.contrib.auth.hashers.MD5PasswordHasher"]
 SESSION_ENGINE = "django.contrib.sessions.backends.{engine}"
@@ -37,7 +53,7 @@ class Wagtail(Application):
         programs, port = install.python_application("wagtail==8.1.1", "redis==8.2.1"), next(site.ports)
         folder = shutil.copytree(make_project(programs), site.folder / f"wagtail-{port}")
         local, manage = folder / "shop/settings/local.py", [programs / "python", folder / "manage.py"]
-        sessions = manual.block_with("tls | retries")
+        sessions = SINGLE_NODE_CACHE
         if "REDIS_SENTINELS" in store:
             sessions = manual.block_with("class FailoverConnection") + manual.block_with("redis.RedisCache")
         local.write_text(sessions + SETTINGS.format(engine=engine))

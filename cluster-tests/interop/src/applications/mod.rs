@@ -234,7 +234,6 @@ mod tests {
     const EXCERPTS: &[(&str, &str, &str, &str)] = &[
         (MANUAL_PAGE, "Fastify", "js", "fastify.mjs"),
         (MANUAL_PAGE, "Go", "go", "scs.go"),
-        ("redis.md", "JWTs for other services", "js", "express.mjs"),
         (
             "import.md",
             "Migrate back to Redis",

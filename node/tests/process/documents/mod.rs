@@ -28,11 +28,6 @@ const NOT_RUN: &[(&str, &str, &str)] = &[
         "scripts/verify runs it",
     ),
     (
-        "docs/use/login-field.md",
-        "request.session.curfew",
-        "it is part of a login handler; node/tests/http/redis/login_field.rs saves such fields",
-    ),
-    (
         "docs/use/better-auth.md",
         "curfew/better-auth",
         "it needs the application's database; clients/node/test/web/better-auth.test.ts uses the plugin",
@@ -293,8 +288,12 @@ const OTHER_TESTS: &[(&str, &str)] = &[
         "cluster-tests/interop/src/client_examples.rs",
     ),
     (
-        "docs/use/redis.md",
-        "cluster-tests/interop/src/applications/mod.rs",
+        "docs/use/keep-your-login.md",
+        "clients/suite/keep_your_login.py",
+    ),
+    (
+        "docs/use/better-auth.md",
+        "clients/suite/keep_your_login.py",
     ),
     (
         "docs/use/redis-clients.md",
