@@ -58,7 +58,12 @@ async function createSite(settings: PluginOptions) {
       twoFactor({ otpOptions: { sendOTP } }),
       bearer(),
       anonymous(),
-      emailOTP({ sendVerificationOTP: ({ otp }) => Promise.resolve(sendOTP({ otp })) }),
+      emailOTP({
+        sendVerificationOTP: ({ otp }) => {
+          codes.push(otp);
+          return Promise.resolve();
+        },
+      }),
       genericOAuth({ config: [provider] }),
       magicLink({ sendMagicLink: ({ token }) => void codes.push(token) }),
       passkey(),
