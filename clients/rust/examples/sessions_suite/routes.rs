@@ -156,7 +156,7 @@ pub(crate) async fn open(
             return Ok(text(&[], options.map_or("refused", |_| "made")));
         }
         "/client" => return Ok(text(&[JSON], call_client(curfew, &body).await?)),
-        // Unlike `/client`, this reveals every error's code, for `rust_contract.py`.
+        // Unlike `/client`, this reveals every error's code, for the contract suite.
         "/outcome" => {
             let describe = |error: Error| json!({"error": error.code(), "status": error.status()});
             return Ok(text(

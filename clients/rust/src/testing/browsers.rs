@@ -1,7 +1,7 @@
 //! The fake's rules for browser IDs, which are the same as a real node's.
 
-use super::cluster::Cluster;
-use super::validation::{DATA_FIELDS, check_body, check_data, has_credential, problem};
+use super::cluster::{ANONYMOUS_TTL_SECONDS, Cluster};
+use super::validation::{check_data, has_credential, problem};
 use crate::Error;
 use crate::client::data::{Entries, encode};
 use serde_json::{Value, json};
@@ -62,7 +62,6 @@ impl Cluster {
     }
 
     pub(super) fn change_keys(&mut self, body: &Value) -> Result<Value, Error> {
-        check_body(body, DATA_FIELDS, self.ttl_max_seconds)?;
         let owner = if has_credential(body) {
             Some(self.find_active(body)?)
         } else {
@@ -83,11 +82,17 @@ impl Cluster {
             entries.insert(key.clone(), text.as_str().unwrap_or_default().to_owned());
         }
         check_data(json!(entries).to_string().as_bytes())?;
+        if let Some(index) = owner.filter(|&index| self.sessions[index].is_anonymous()) {
+            self.sessions[index].last_seen_at = self.issuer.now_seconds();
+        }
         match owner {
             Some(index) => self.store_data(index, &json!(entries))?,
             None if entries.is_empty() => {}
             None => {
-                self.start(&json!({"browser_id": body["browser_id"], "data": encode(&entries)}))?;
+                self.start(&json!({
+                    "browser_id": body["browser_id"], "data": encode(&entries),
+                    "idle_timeout_seconds": ANONYMOUS_TTL_SECONDS,
+                }))?;
             }
         }
         Ok(Value::Null)

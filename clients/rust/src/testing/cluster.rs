@@ -1,10 +1,10 @@
 //! The routes of the application API that the fake implements.
 
 use super::issuer::Issuer;
-use super::record::{EVICTION_REASON, JWT_TTL_SECONDS, Operation, Record, merge, names_group};
+use super::record::{EVICTION_REASON, JWT_TTL_SECONDS, Operation, Record, merge};
+use super::requests::{parse, unimplemented};
 use super::validation::{
-    AUTHENTICATE_FIELDS, CHANGE_FIELDS, LOGIN_FIELDS, REVOKE_FIELDS, check_body, check_credential,
-    check_data, check_field, check_selector, has_credential, problem,
+    check_body, check_credential, check_data, check_field, check_selector, has_credential, problem,
 };
 use crate::Error;
 use crate::identity::jwt::Jwt;
@@ -17,8 +17,9 @@ use curfew_verifier::{NodeRequest, SessionId, nonce};
 use serde_json::{Value, json};
 use std::collections::HashMap;
 
-const ANONYMOUS_TTL_SECONDS: u64 = 14 * 86_400;
+pub(super) const ANONYMOUS_TTL_SECONDS: u64 = 14 * 86_400;
 const SESSION_TTL_SECONDS: u64 = 30 * 86_400;
+const PAGE_SIZE: usize = 100;
 const RETENTION_MS: u64 = 2 * JWT_TTL_SECONDS * 1000;
 
 pub(super) struct Cluster {
@@ -50,73 +51,77 @@ impl Cluster {
         if !self.issuer.is_available {
             return Err(Error::unavailable("the fake is simulating an outage"));
         }
-        let body = &request.body;
+        let (route, id, body) = &parse(request)?;
         let bearer = json!({"session_token": request.bearer});
-        let path: Vec<_> = request.path.split('/').skip(2).collect();
-        Ok(match (request.method, &path[..]) {
-            ("POST", ["sessions"]) => self.start(body)?,
-            ("POST", ["sessions", "data"]) => self.change_keys(body)?,
-            ("POST", ["sessions", "authenticate"]) => {
-                check_body(body, AUTHENTICATE_FIELDS, self.ttl_max_seconds)?;
+        let mut response = match route.as_str() {
+            "POST /v1/sessions" => self.start(body)?,
+            "POST /v1/sessions/data" => self.change_keys(body)?,
+            "POST /v1/sessions/authenticate" => {
+                check_body(body, self.ttl_max_seconds)?;
                 check_credential(body)?;
                 let anonymous = self.anonymous_of(body).filter(|_| !has_credential(body));
                 let index = anonymous.map_or_else(|| self.find_active(body), Ok)?;
                 self.authenticate(index, body)
             }
-            ("POST", ["sessions", "revoke"]) => {
-                check_selector(body)?;
-                check_body(body, REVOKE_FIELDS, self.ttl_max_seconds)?;
-                if body["except_session_id"].is_string() && !names_group(body) {
-                    return Err(Error::invalid_field(
-                        "except_session_id requires a selector",
-                    ));
-                }
-                check_credential(&json!({"session_jwt": body["session_jwt"]}))
-                    .map_err(Error::invalid_field)?;
-                self.revoke_selected(&self.with_current_token(body))?
-            }
-            ("POST", ["sessions", "change"]) => self.change_sessions(body)?,
-            ("POST", ["sessions", "explain"]) => {
+            "POST /v1/sessions/revoke" => self.revoke_selected(&self.with_current_token(body))?,
+            "POST /v1/sessions/change" => self.change_sessions(body)?,
+            "POST /v1/sessions/explain" => {
                 let mut explanation = self.describe(self.find(body)?);
                 explanation["clock"] = json!({"now": self.issuer.timestamp()});
                 explanation
             }
-            ("GET", ["sessions", id]) => {
+            "GET /v1/sessions/{id}" => {
                 json!({"session": self.describe(self.find(&json!({"session_id": id}))?)})
             }
-            ("PATCH", ["sessions", id]) => self.change(self.find_writable(id)?, request)?,
-            ("GET", ["sessions", id, "data"]) => self.read_data(id)?,
-            ("PUT", ["sessions", id, "data"]) => {
-                self.store_data(self.find_writable(id)?, body)?;
+            "PATCH /v1/sessions/{id}" => {
+                self.change(self.find_writable(id)?, body, request.if_match)?
+            }
+            "GET /v1/sessions/{id}/data" => self.read_data(id)?,
+            "PUT /v1/sessions/{id}/data" => {
+                self.store_data(self.find_writable(id)?, &request.body)?;
                 Value::Null
             }
-            ("GET", ["sessions"] | ["users", "sessions"]) => {
-                let selector = Value::from_iter(request.query.iter().copied());
-                check_selector(&selector)?;
-                let includes_ended = request.query.contains(&("status", "all"));
-                let sessions = (0..self.sessions.len())
-                    .filter(|&index| self.sessions[index].matches(&selector))
-                    .filter(|&index| includes_ended || self.status(index) == "active")
-                    .map(|index| self.describe(index));
-                json!({"sessions": Value::from_iter(sessions)})
-            }
-            ("GET", ["devices"]) => {
+            "GET /v1/sessions" => self.list(body)?,
+            "GET /v1/devices" => {
                 let current = self.find_active(&bearer)?;
                 let selector = json!({"user_id": self.sessions[current].fields["user_id"]});
                 let describe =
                     |index: usize| self.sessions[index].describe_device(index == current);
                 json!({"devices": Value::from_iter(self.select_active(&selector).rev().map(describe))})
             }
-            ("POST", ["devices", "end"]) => {
+            "POST /v1/devices/end" => {
                 let user_id = &self.sessions[self.find_active(&bearer)?].fields["user_id"];
-                self.revoke(&json!({"user_id": user_id, "session_id": body["session_id"]}))
+                let (id, reason) = (&body["session_id"], "ended by the user");
+                self.revoke(&json!({"user_id": user_id, "session_id": id, "reason": reason}))
             }
-            _ => return Err(Error::settings("the fake does not implement this route")),
-        })
+            _ => return Err(unimplemented(route)),
+        };
+        if body["confirm"] == "everywhere" {
+            response["confirmed"] = json!({
+                "early": true, "elapsed_us": 0, "unbounded": [], "waited_for": [],
+                "nodes": {"total": 1, "acked": 1, "lease_expired": 0},
+                "verifiers": {"total": 1, "acked": 1, "lease_expired": 0, "unbounded": 0},
+            });
+        }
+        Ok(response)
+    }
+
+    /// The cursor is the index of the next page's first session.
+    fn list(&self, query: &Value) -> Result<Value, Error> {
+        check_selector(query)?;
+        let number = |name: &str| {
+            query[name]
+                .as_str()
+                .and_then(|text| text.parse::<usize>().ok())
+        };
+        let mut rest = (self.select_active(query)).filter(|&index| Some(index) >= number("cursor"));
+        let page = rest.by_ref().take(number("limit").unwrap_or(PAGE_SIZE));
+        let sessions = Value::from_iter(page.map(|index| self.describe(index)));
+        Ok(json!({"sessions": sessions, "next_cursor": rest.next().map(|index| index.to_string())}))
     }
 
     pub(super) fn start(&mut self, body: &Value) -> Result<Value, Error> {
-        check_body(body, LOGIN_FIELDS, self.ttl_max_seconds)?;
+        check_body(body, self.ttl_max_seconds)?;
         let limit_tag = &body["sessions_per_user_tag"];
         let has_tag = (body["tags"].as_array()).is_some_and(|tags| tags.contains(limit_tag));
         if !limit_tag.is_null() && !has_tag {
@@ -150,7 +155,7 @@ impl Cluster {
             .as_u64()
             .unwrap_or(SESSION_TTL_SECONDS)
             .min(self.ttl_max_seconds);
-        if body["user_id"].is_null() {
+        if body["user_id"].is_null() && body["browser_id"].is_null() {
             ttl = ttl.min(ANONYMOUS_TTL_SECONDS);
         }
         let mut record = Record {
@@ -182,11 +187,9 @@ impl Cluster {
         Ok(response)
     }
 
-    /// Only an anonymous session can have a custom token here.
     fn choose_token(&mut self, body: &Value) -> Result<String, Error> {
         let generated = new_token();
-        let (Some(custom), None) = (body["session_token"].as_str(), body["user_id"].as_str())
-        else {
+        let Some(custom) = body["session_token"].as_str() else {
             return Ok(generated);
         };
         if let Ok(index) = self.find(&json!({"session_token": custom})) {
@@ -296,14 +299,16 @@ impl Cluster {
         Ok(())
     }
 
-    fn change(&mut self, index: usize, request: &NodeRequest<'_>) -> Result<Value, Error> {
-        let (body, now) = (&request.body, self.issuer.now_seconds());
-        check_body(body, CHANGE_FIELDS, self.ttl_max_seconds)?;
+    fn change(
+        &mut self,
+        index: usize,
+        body: &Value,
+        if_match: Option<u64>,
+    ) -> Result<Value, Error> {
+        let now = self.issuer.now_seconds();
+        check_body(body, self.ttl_max_seconds)?;
         let record = &self.sessions[index];
-        if request
-            .if_match
-            .is_some_and(|version| version != record.version)
-        {
+        if if_match.is_some_and(|version| version != record.version) {
             return Err(problem(412, "version_mismatch", "the version has changed"));
         }
         if must_apply_now(body) && body["apply"] == "next_jwt" {
@@ -361,7 +366,7 @@ impl Cluster {
         record.version += 1;
         changes().for_each(|change| record.set_tags_and_limits(change));
         if self.status(index) != "active" {
-            self.revoke_record(index, &Value::Null);
+            self.revoke_record(index, &json!("the session was already past its new limit"));
             return Err(problem(409, "session_ended", "the session has ended"));
         }
         let is_now_by_default = alters_claim || body["confirm"] == "everywhere";
@@ -432,15 +437,7 @@ impl Cluster {
         for &index in &selected {
             self.revoke_record(index, &body["reason"]);
         }
-        let mut response = json!({"revoked": selected.len()});
-        if body["confirm"] == "everywhere" {
-            response["confirmed"] = json!({
-                "early": true, "elapsed_us": 0, "unbounded": [], "waited_for": [],
-                "nodes": {"total": 1, "acked": 1, "lease_expired": 0},
-                "verifiers": {"total": 1, "acked": 1, "lease_expired": 0, "unbounded": 0},
-            });
-        }
-        response
+        json!({"revoked": selected.len()})
     }
 
     pub(super) fn revoke_record(&mut self, index: usize, reason: &Value) {

@@ -5,6 +5,7 @@ mod cluster;
 mod issuer;
 mod operations;
 mod record;
+mod requests;
 mod validation;
 
 use crate::client::transport::{Access, Transport};
@@ -20,7 +21,8 @@ use tokio::runtime::Handle;
 /// A fake cluster. It signs real JWTs, so your tests run the real middleware and verifier.
 ///
 /// Its clock stands still until you call [`advance`](Self::advance). It applies the default policy,
-/// but it doesn't check ID tokens, select providers, name devices, or notify `Verifier::watch`.
+/// but it doesn't check ID tokens, name devices, or notify `Verifier::watch`. A call with a route or
+/// field that it doesn't implement fails with the code `not_in_stand_in`.
 ///
 /// ```
 /// use actix_web::{App, test, web};
@@ -68,11 +70,8 @@ impl Fake {
     /// # Panics
     /// Fails the test if a node would reject the login, for example for a reserved claim.
     pub fn login(&self, login: Login) -> (&'static str, String) {
-        let response = self
-            .cluster
-            .lock()
-            .start(&login.body)
-            .expect("a node would reject this login");
+        let response = self.cluster.lock().start(&login.body);
+        let response = response.expect("a node would reject this login");
         let token = response["session_token"].as_str().unwrap_or_default();
         ("authorization", format!("Bearer {token}"))
     }

@@ -2,7 +2,8 @@
 
 use super::cluster::{Cluster, apply_changes};
 use super::record::{Operation, is_operation, is_selected, names_group};
-use super::validation::{CHANGE_SESSIONS_FIELDS, check_body, check_selector, problem};
+use super::requests::unimplemented;
+use super::validation::{check_body, check_credential, check_selector, problem};
 use crate::Error;
 use crate::client::request_scope::RequestScope;
 use serde_json::{Value, json};
@@ -10,7 +11,7 @@ use serde_json::{Value, json};
 impl Cluster {
     pub(super) fn change_sessions(&mut self, body: &Value) -> Result<Value, Error> {
         check_selector(body)?;
-        check_body(body, CHANGE_SESSIONS_FIELDS, self.ttl_max_seconds)?;
+        check_body(body, self.ttl_max_seconds)?;
         let changes = ["claims", "idle_timeout_seconds", "max_age_seconds"];
         if !names_group(body) || changes.iter().all(|name| body[name].is_null()) {
             return Err(Error::invalid_field("specify a selector and a change"));
@@ -34,8 +35,20 @@ impl Cluster {
 
     /// Revokes sessions, and replaces the kept session's token if the request asks for that.
     pub(super) fn revoke_selected(&mut self, body: &Value) -> Result<Value, Error> {
+        check_selector(body)?;
+        check_body(body, self.ttl_max_seconds)?;
+        check_credential(&json!({"session_jwt": body["session_jwt"]}))
+            .map_err(Error::invalid_field)?;
+        if body["except_session_id"].is_string() && !names_group(body) {
+            return Err(Error::invalid_field(
+                "except_session_id requires a selector",
+            ));
+        }
+        if body["application"].is_string() && names_group(body) {
+            return Err(unimplemented("narrowing a selection by application"));
+        }
         let mut token = None;
-        if body["replace_token"] == true {
+        if body["replace_token"] == true && body["dry_run"] != true {
             let kept =
                 self.find_writable(body["except_session_id"].as_str().unwrap_or_default())?;
             self.overlapping_changes(&self.sessions[kept].fields, Some(kept))?;

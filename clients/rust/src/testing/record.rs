@@ -80,7 +80,8 @@ impl Record {
     }
 
     pub(super) fn add_factor(&mut self, factor: &Value, now: u64) {
-        self.factors.push((factor["method"].clone(), now));
+        let at = parse_time(&factor["at"]).map_or(now, |at| at.as_second().max(0) as u64);
+        self.factors.push((factor["method"].clone(), at));
     }
 
     /// Replaces the tags and lowers the limits, where `body` specifies them.
@@ -184,7 +185,8 @@ impl Record {
                 let counts = |own: &Value| {
                     own == method || (method == "otp" && (own == "totp" || own == "hotp"))
                 };
-                let at = self.factors.iter().rfind(|factor| counts(&factor.0))?.1;
+                let counted = self.factors.iter().filter(|factor| counts(&factor.0));
+                let at = counted.map(|factor| factor.1).max()?;
                 let is_ageless = AGELESS_METHODS.contains(&method);
                 Some(if is_ageless { oldest } else { oldest.min(at) })
             })
@@ -200,7 +202,7 @@ impl Record {
     }
 
     fn newest_factor_at(&self) -> u64 {
-        (self.factors.last()).map_or(self.started_at, |factor| factor.1)
+        (self.factors.iter().map(|factor| factor.1).max()).unwrap_or(self.started_at)
     }
 
     fn expires_at(&self) -> u64 {
@@ -216,13 +218,11 @@ impl Record {
 /// Whether a session with these fields meets the selector's conditions. The fake has only one
 /// application, which any name selects.
 pub(super) fn is_selected(selector: &Value, session: &Value, started_at: u64) -> bool {
-    let cutoff = selector["issued_before"].as_str();
-    let cutoff = cutoff.and_then(|text| text.parse::<jiff::Timestamp>().ok());
+    let cutoff = parse_time(&selector["issued_before"]);
     let (user_id, tag) = (&selector["user_id"], &selector["tag"]);
     let has_tag = (session["tags"].as_array()).is_some_and(|tags| tags.contains(tag));
     (user_id.is_null() || *user_id == session["user_id"])
         && (tag.is_null() || has_tag)
-        && selector["provider"].is_null()
         && cutoff.is_none_or(|cutoff| (started_at as i64) * 1000 < cutoff.as_millisecond())
 }
 
@@ -246,6 +246,10 @@ pub(super) fn merge(target: &mut Value, patch: &Value) {
     *target = fields.into();
 }
 
+pub(super) fn parse_time(value: &Value) -> Option<jiff::Timestamp> {
+    value.as_str()?.parse().ok()
+}
+
 fn format_time(seconds: u64) -> Value {
     let time = jiff::Timestamp::from_second(seconds.try_into().unwrap_or(i64::MAX));
     time.unwrap_or(jiff::Timestamp::MAX).to_string().into()
@@ -264,9 +268,7 @@ pub(super) fn is_operation(body: &Value) -> bool {
     names_group(body) || body["application"].is_string() || body["issued_before"].is_string()
 }
 
-/// Whether the selector has a user, a tag, or a provider.
+/// Whether the selector has a user or a tag.
 pub(super) fn names_group(body: &Value) -> bool {
-    ["user_id", "tag", "provider"]
-        .iter()
-        .any(|name| body[name].is_string())
+    body["user_id"].is_string() || body["tag"].is_string()
 }

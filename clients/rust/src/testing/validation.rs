@@ -1,26 +1,12 @@
 //! Rejects the requests that a node with the default policy rejects.
 
+use super::record::parse_time;
 use crate::Error;
 use crate::client::body::check_criteria;
 use crate::client::transport::parse_problem;
 use curfew_verifier::SessionId;
 use serde_json::{Value, json};
 
-pub(super) const LOGIN_FIELDS: &str = "user_id claims attributes ttl_seconds idle_timeout_seconds \
-    factors audience data replaces_token inherit_data visitor_token id_token sessions_per_user_max \
-    browser_id cap_lifetimes tags max_age_seconds sessions_per_user_tag";
-pub(super) const AUTHENTICATE_FIELDS: &str =
-    "session_token session_jwt extend_seconds with_data consistency touch browser_id";
-pub(super) const DATA_FIELDS: &str = "session_token session_jwt browser_id expect clear remove set";
-pub(super) const CHANGE_FIELDS: &str = "claims attributes add_factor apply confirm replaces_jwt \
-    tags idle_timeout_seconds max_age_seconds replace_claims";
-pub(super) const CHANGE_SESSIONS_FIELDS: &str = "user_id tag provider except_session_id \
-    all_applications claims idle_timeout_seconds max_age_seconds confirm dry_run";
-pub(super) const REVOKE_FIELDS: &str = "session_id session_token session_jwt user_id except_session_id \
-    all_applications reason confirm dry_run browser_id tag provider replace_token";
-/// Nodes accept these fields, but the fake ignores them.
-const IGNORED_FIELDS: &str =
-    "actor rotation required_acr max_factor_age_seconds application issued_before session_token";
 const RESERVED_CLAIMS: &str = "acr act amr aud auth_time azp client_id cnf curfew_change events \
     curfew_acr_times curfew_tags exp iat iss jti may_act nbf rev sid status sub sub_id";
 const TEXT_MAX_BYTES: usize = 255;
@@ -36,19 +22,11 @@ pub(super) fn problem(status: u16, code: &str, detail: &str) -> Error {
     parse_problem(status, &json!({"code": code, "detail": detail}))
 }
 
-pub(super) fn check_body(body: &Value, fields: &str, ttl_max_seconds: u64) -> Result<(), Error> {
+pub(super) fn check_body(body: &Value, ttl_max_seconds: u64) -> Result<(), Error> {
+    if body["dry_run"] == true && body["confirm"] == "everywhere" {
+        return Err(Error::invalid_field("a dry run can't be confirmed"));
+    }
     for (name, value) in body.as_object().into_iter().flatten() {
-        if !fields
-            .split(' ')
-            .chain(IGNORED_FIELDS.split(' '))
-            .any(|field| field == name)
-        {
-            return Err(problem(
-                400,
-                "unknown_field",
-                &format!("unknown field {name}"),
-            ));
-        }
         check_field(name, value)?;
         if matches!(name.as_str(), "ttl_seconds" | "extend_seconds")
             && value.as_u64() > Some(ttl_max_seconds)
@@ -100,6 +78,7 @@ pub(super) fn check_field(name: &str, value: &Value) -> Result<(), Error> {
         "tags" => value.as_array().is_some_and(|tags| {
             tags.len() <= TAGS_MAX && tags.iter().all(|tag| is_text(tag, TAG_MAX_BYTES))
         }),
+        "issued_before" => parse_time(value).is_some(),
         "add_factor" => is_factor(value),
         "factors" => value
             .as_array()

@@ -318,3 +318,19 @@ async fn another_cookies_value_is_never_a_credential() {
         assert_eq!(response.status(), status);
     }
 }
+
+#[actix_web::test]
+async fn only_a_touch_restarts_the_fakes_idle_timeout() {
+    for touch in [true, false] {
+        let fake = Fake::new();
+        let curfew = fake.curfew();
+        let (_, header) = fake.login(Login::new("ada").idle_timeout(3 * DAY));
+        let token = header.trim_start_matches("Bearer ");
+        let body = json!({"session_token": token, "touch": touch});
+        fake.advance(2 * DAY);
+        let path = "/v1/sessions/authenticate";
+        let _: Value = curfew.client().request("POST", path, body).await.unwrap();
+        fake.advance(2 * DAY);
+        assert_eq!(curfew.client().authenticate(token).await.is_ok(), touch);
+    }
+}
