@@ -2,12 +2,13 @@
 //! parses a JSON body and returns JSON. Like a node, it runs one worker per core.
 //!
 //! Usage: `bare ADDRESS FILE`. FILE contains a complete HTTP response. For every POST, the server
-//! returns that response's headers and JSON value, serializing the value each time.
+//! returns that response's headers and JSON value, serializing the value each time. If the response has
+//! no body, the server returns its headers for every request.
 
 #![forbid(unsafe_code)]
 
 use actix_web::http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
-use actix_web::{App, HttpResponse, HttpServer, web};
+use actix_web::{App, HttpResponse, HttpResponseBuilder, HttpServer, web};
 use serde::Deserialize;
 use serde_json::Value;
 use std::io::{Error, Result};
@@ -38,9 +39,13 @@ async fn main() -> Result<()> {
     let canned = CannedResponse::parse(&std::fs::read_to_string(file)?)
         .ok_or_else(|| Error::other("the file contains no HTTP response with JSON"))?;
     let app = move || {
+        let route = match canned.body {
+            Value::Null => web::to(respond_without_body),
+            _ => web::post().to(respond),
+        };
         App::new()
             .app_data(web::Data::new(canned.clone()))
-            .default_service(web::post().to(respond))
+            .default_service(route)
     };
     HttpServer::new(app).bind(listen)?.run().await
 }
@@ -52,14 +57,22 @@ async fn respond(
     if request.session_token.is_none() && request.session_jwt.is_none() {
         return HttpResponse::BadRequest().finish();
     }
-    let mut response = HttpResponse::Ok();
-    for (name, value) in &canned.headers {
-        response.insert_header((name.clone(), value.clone()));
-    }
-    response.json(&canned.body)
+    canned.head().json(&canned.body)
+}
+
+async fn respond_without_body(canned: web::Data<CannedResponse>) -> HttpResponse {
+    canned.head().finish()
 }
 
 impl CannedResponse {
+    fn head(&self) -> HttpResponseBuilder {
+        let mut response = HttpResponse::Ok();
+        for (name, value) in &self.headers {
+            response.insert_header((name.clone(), value.clone()));
+        }
+        response
+    }
+
     /// Parses an HTTP response, dropping the headers that actix-web adds automatically.
     fn parse(text: &str) -> Option<Self> {
         let (head, body) = text.split_once("\r\n\r\n")?;
@@ -74,9 +87,10 @@ impl CannedResponse {
         let headers = headers
             .filter(|(name, _)| !automatic_headers.contains(&name.as_str()))
             .collect();
-        Some(Self {
-            headers,
-            body: serde_json::from_str(body).ok()?,
-        })
+        let body = match body {
+            "" => Value::Null,
+            json => serde_json::from_str(json).ok()?,
+        };
+        Some(Self { headers, body })
     }
 }

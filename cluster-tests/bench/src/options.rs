@@ -28,6 +28,7 @@ pub(crate) enum Benchmark {
     Express,
     Pages,
     Actix,
+    ForwardAuth,
     Failover,
     Regions,
     VerifierFailover,

@@ -4,6 +4,7 @@
 
 pub mod applications;
 mod client_examples;
+mod connection_reuse;
 mod faults;
 mod load_balancers;
 mod manual;

@@ -1,5 +1,6 @@
 //! Tests the configurations in `configs/proxies/` in front of a fake application.
 
+use super::connection_reuse::check_connection_reuse;
 use super::faults::NodeFault;
 use super::manual::read_example;
 use super::proxy_identity::{
@@ -316,6 +317,9 @@ fn check_proxy(
     )?;
     expect("no session", "GET", "/app", None, 401, None)?;
     expect("a made-up session", "GET", "/app", Some("cft_x"), 401, None)?;
+    check_connection_reuse(cluster.api(1).parse().expect("an address"), || {
+        expect("reuse", "GET", "/app", Some(&session.token), 200, None)
+    })?;
     let cookie = format!("Cookie: __Host-session={}", session.token);
     check_forgeries(address, &cookie, &ada, punctuation)?;
     let other = client.start_with_retry(1, "bob");

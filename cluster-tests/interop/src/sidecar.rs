@@ -1,6 +1,7 @@
 //! Runs the files in `configs/proxies/` that use a `curfew verifier` sidecar.
 
 use super::client_examples::{ExampleEnv, USER, prepare_env};
+use super::connection_reuse::check_connection_reuse;
 use super::manual::read_example;
 use super::proxy_identity::{PUNCTUATION, check_forgeries, identity, start_backend};
 use super::{
@@ -27,10 +28,9 @@ fn check_nginx(cluster: &TestCluster, dir: &Path) -> Result<(), ExampleResult> {
     let program = find_program("nginx")?;
     let listen = free_address();
     let verifier = free_address();
-    let server = format!(
-        "server {{\nlisten {listen};\nunderscores_in_headers on;\n{}}}",
-        render_snippet("verifier-nginx.conf", verifier)
-    );
+    let server = render_snippet("verifier-nginx.conf", verifier)
+        .replace("127.0.0.1:8000", &listen.to_string());
+    let server = format!("underscores_in_headers on;\n{server}");
     let config = write_file(dir, "nginx.conf", &nginx_config(dir, &server));
     check_proxy(
         cluster,
@@ -107,6 +107,10 @@ fn check_proxy(
         });
     };
     wait_for_response("a valid JWT passes", &jwt, (200, Some(&user)));
+    check_connection_reuse(verifier, || match get(address, &jwt) {
+        Ok((200, _)) => Ok(()),
+        other => Err(ExampleResult::Failed(format!("{other:?}"))),
+    })?;
     check_forgeries(
         address,
         &format!("Authorization: Bearer {jwt}"),

@@ -7,6 +7,7 @@ mod capacity;
 mod etcd_comparison;
 mod express;
 mod failover;
+mod forward_auth;
 mod pages;
 mod provider;
 mod refresh;
@@ -108,6 +109,7 @@ fn run_benchmark(
         Benchmark::Express => express::measure(bench),
         Benchmark::Pages => pages::measure(bench),
         Benchmark::Actix => actix::measure(bench),
+        Benchmark::ForwardAuth => forward_auth::measure(bench),
         Benchmark::Failover => Ok(failover::measure(bench)),
         Benchmark::Regions => regions::measure(bench),
         Benchmark::VerifierFailover => verifier_failover::measure(bench),
