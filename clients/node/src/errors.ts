@@ -139,3 +139,13 @@ export function toEndReason(code: string, ended: Readonly<Record<string, unknown
 export function hasCode(error: unknown, ...codes: string[]): boolean {
   return error instanceof CurfewError && codes.includes(error.code);
 }
+
+/** @internal Whether no node could handle a call, as opposed to one asking its client to slow down. */
+export function isOutage(error: unknown): error is Unavailable {
+  return error instanceof Unavailable && error.status !== 429;
+}
+
+/** @internal */
+export function unauthorized(code: string, message: string): LoginRequired {
+  return new LoginRequired(message, { code, status: 401 });
+}

@@ -9,10 +9,10 @@
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { CurfewError, SettingsError } from "./errors.js";
 import { reportProblem } from "./problem.js";
-import { checkDevicesOptions, devicesPage, type DevicesOptions } from "./web/devices-page.js";
-import { type ExpressApp, registerGuard, assertGuardsReachable } from "./web/express-routes.js";
+import { checkDevicesOptions, type DevicesOptions, devicesPage } from "./web/devices.js";
+import { assertGuardsReachable, type ExpressApp, registerGuard } from "./web/express-routes.js";
 import { type GuardOptions, makeGuard } from "./web/guard.js";
-import { send } from "./web/handlers/handle-node.js";
+import { send } from "./web/node-response.js";
 import { attachSessionObject, type ExpressSession } from "./web/object/express-session.js";
 import { type ExpressSettings, readExpressSettings } from "./web/object/express-settings.js";
 import { hideRememberCookies, refuseOtherLogins } from "./web/object/other-logins.js";
@@ -49,11 +49,8 @@ export function curfew(settings: ExpressSettings = {}): Middleware & { readonly 
 }
 
 /** @internal */
-export function makeMiddleware(
-  sessions: Sessions,
-  object: ObjectSettings | null = null,
-): Middleware & { readonly sessions: Sessions } {
-  const middleware: Middleware = (request: ExpressRequest & { curfew?: RequestSession }, response, next) => {
+export function makeMiddleware(sessions: Sessions, object: ObjectSettings | null = null): ReturnType<typeof curfew> {
+  const middleware: Middleware = (request: ExpressRequest, response, next) => {
     if (request.app !== undefined) assertGuardsReachable(request.app);
     if (request.curfew !== undefined) {
       next();
@@ -66,7 +63,8 @@ export function makeMiddleware(
       else await attachSessionObject(request, response, session, object);
       next();
     };
-    sessions.handle(request, response, onSession, readForwarded(request)).catch(next);
+    const forwarded = { requestId: request.id, readLazily: () => readForwarded(request) };
+    sessions.handle(request, response, onSession, forwarded).catch(next);
   };
   return Object.assign(middleware, { sessions });
 }
@@ -89,24 +87,22 @@ export function requireLogin(options: RequireLoginOptions = {}): Middleware {
 export function devices(options?: DevicesOptions): Middleware {
   checkDevicesOptions(options);
   return (request, response, next) => {
-    devicesPage(sessionOf(request), request, options)
-      .then((page) => {
-        send(response, page);
-      })
-      .catch((error: unknown) => {
-        if (error instanceof CurfewError && !response.headersSent) send(response, reportProblem(error));
-        else next(error);
-      });
+    const onError = (error: unknown): void => {
+      if (error instanceof CurfewError && !response.headersSent) send(response, reportProblem(error));
+      else next(error);
+    };
+    devicesPage(sessionOf(request), request, options).then(send.bind(null, response)).catch(onError);
   };
 }
 
-function sessionOf(request: IncomingMessage & { curfew?: RequestSession }): RequestSession {
+function sessionOf(request: ExpressRequest): RequestSession {
   if (request.curfew !== undefined) return request.curfew;
   throw new SettingsError("the middleware `curfew()` is missing; add `app.use(curfew())` before the routes");
 }
 
 /** These properties are optional because Connect doesn't set them. */
 interface ExpressRequest extends IncomingMessage {
+  curfew?: RequestSession;
   secure?: boolean;
   ip?: string;
   /** Set by request loggers, such as pino-http. */
@@ -116,13 +112,7 @@ interface ExpressRequest extends IncomingMessage {
 
 /** Honors the `trust proxy` setting. Reads the host header directly, because Express 4 omits the port from `req.host`. */
 function readForwarded(request: ExpressRequest): Forwarded {
-  const isTrustedProxy = request.app?.get?.("trust proxy fn");
-  const isTrusted = isTrustedProxy?.(request.socket.remoteAddress, 0) === true;
-  const host = isTrusted ? request.headers["x-forwarded-host"] : undefined;
-  return {
-    secure: request.secure,
-    ip: request.ip,
-    requestId: request.id,
-    host: typeof host === "string" ? host.split(",")[0]?.trim() : undefined,
-  };
+  const isTrusted = request.app?.get?.("trust proxy fn")?.(request.socket.remoteAddress, 0) === true;
+  const host = isTrusted ? request.headers["x-forwarded-host"]?.toString().split(",")[0]?.trim() : undefined;
+  return { secure: request.secure, ip: request.ip, host };
 }

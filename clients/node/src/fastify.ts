@@ -10,10 +10,11 @@ import type { FastifyInstance, FastifyPluginCallback, FastifyReply, FastifyReque
 import { subscribe } from "./builtins.js";
 import { CurfewError, SettingsError } from "./errors.js";
 import { type PlainResponse, toUserError, reportProblem } from "./problem.js";
-import { checkDevicesOptions, devicesPage, type DevicesOptions } from "./web/devices-page.js";
+import { checkDevicesOptions, devicesPage, type DevicesOptions } from "./web/devices.js";
 import { type GuardOptions, makeGuard } from "./web/guard.js";
-import { attachSession } from "./web/handlers/handle-node.js";
+import { attachSession } from "./web/node-response.js";
 import { refuseOtherLogins } from "./web/object/other-logins.js";
+import { type Forwarded, fromNode } from "./web/request.js";
 import type { RequestSession } from "./web/session.js";
 import { Sessions, type WebSettings } from "./web/sessions.js";
 
@@ -43,15 +44,21 @@ const checkedApps = new WeakSet<FastifyInstance>();
 
 /** The plugin that sets `request.curfew`. */
 export const curfew: FastifyPluginCallback<WebSettings> = (app, options, done) => {
-  try {
+  register(done, () => {
     addHooks(app, new Sessions(withoutFastifyOptions(options)));
+  });
+};
+
+/** Fastify doesn't catch errors thrown by callback-style plugins. */
+function register(done: (error?: Error) => void, setUp: () => void): void {
+  try {
+    setUp();
   } catch (error) {
-    // Fastify doesn't catch errors thrown by callback-style plugins.
     done(error as Error);
     return;
   }
   done();
-};
+}
 
 function withoutFastifyOptions(options: object): object {
   return Object.fromEntries(Object.entries(options).filter(([name]) => !FASTIFY_OPTIONS.includes(name)));
@@ -68,34 +75,22 @@ export function addHooks(app: FastifyInstance, sessions: Sessions): void {
   checkRoutes(app);
   app.addHook("onRequest", (request, reply, next) => {
     // These Fastify getters need a socket, which `injectWS` requests lack.
-    const forwarded =
-      "socket" in request.raw
-        ? { secure: request.protocol === "https", host: request.host, ip: request.ip, requestId: request.id }
-        : {};
+    const readLazily = (): Forwarded =>
+      "socket" in request.raw ? { secure: request.protocol === "https", host: request.host, ip: request.ip } : {};
     const attach = (session: RequestSession): RequestSession => {
       request.curfew = session;
-      attachSession(request.raw, reply.raw, session);
+      attachSession(request.raw, reply.raw, session.context);
       if ("session" in request) refuseOtherLogins(reply.raw, request);
       return session;
     };
-    sessions
-      .open(request.raw, forwarded, { hasBegun: () => reply.raw.headersSent })
-      .then(attach)
-      .then(
-        (session) => {
-          session.run(() => {
-            next();
-          });
-        },
-        (error: unknown) => {
-          if (error instanceof CurfewError)
-            send(
-              reply.headers({ ...sessions.corsHeaders(request.headers.origin), ...reply.getHeaders() }),
-              reportProblem(error),
-            );
-          else next(error as Error);
-        },
-      );
+    const onError = (error: unknown): void => {
+      const headers = { ...sessions.corsHeaders(request.headers.origin), ...reply.getHeaders() };
+      if (error instanceof CurfewError) send(reply.headers(headers), reportProblem(error));
+      else next(error as Error);
+    };
+    const adapted = fromNode(request.raw, { requestId: request.id, readLazily });
+    const opened = sessions.open(adapted, { hasBegun: () => reply.raw.headersSent });
+    opened.then(attach).then(({ context }) => context.run<unknown>(next), onError);
   });
 }
 
@@ -111,24 +106,17 @@ function checkRoutes(app: FastifyInstance): void {
   const routes: RouteOptions[] = [];
   app.addHook("onRoute", (route) => void routes.push(route));
   app.addHook("onReady", (done) => {
-    done(
-      routes
-        .splice(0)
-        .map(findMisplacedGuard)
-        .find((error) => error !== undefined),
-    );
+    done(routes.splice(0).map(findMisplacedGuard).find(Boolean));
   });
 }
 
 /** Fastify ignores unknown options and nested hooks, and runs some hooks after the handler. */
 function findMisplacedGuard(route: RouteOptions): SettingsError | undefined {
   const effectiveHooks = hooksOf(route);
-  const isIneffectiveGuard = (hook: unknown): boolean => guards.has(hook as object) && !effectiveHooks.includes(hook);
-  const misplaced = Object.entries(route).find(([, value]) => [value, hooksOf(value)].flat().some(isIneffectiveGuard));
-  return (
-    misplaced &&
-    new SettingsError(`requireLogin does not guard ${route.url} in the option ${misplaced[0]}; pass it as preHandler`)
-  );
+  const isIneffective = (hook: unknown): boolean => guards.has(hook as object) && !effectiveHooks.includes(hook);
+  const [option] = Object.entries(route).find(([, value]) => [value, hooksOf(value)].flat().some(isIneffective)) ?? [];
+  if (option === undefined) return undefined;
+  return new SettingsError(`requireLogin does not guard ${route.url} in the option ${option}; pass it as preHandler`);
 }
 
 function hooksOf(options: unknown): unknown[] {
@@ -143,12 +131,8 @@ export function requireLogin(options: RequireLoginOptions = {}): Hook {
   const guard = makeGuard(options);
   const hook: Hook = (request, reply, done) => {
     // An `onSend` hook receives the payload instead of `done`, and would run again for the rejection.
-    if (reply.sent || typeof done !== "function")
-      throw toUserError(
-        new SettingsError(
-          "requireLogin ran after the response was sent, so it guards nothing; add it as a `preHandler` hook",
-        ),
-      );
+    const message = "requireLogin ran after the response was sent, so it guards nothing; add it as a `preHandler` hook";
+    if (reply.sent || typeof done !== "function") throw toUserError(new SettingsError(message));
     const rejection = guard(request.curfew, request.headers.accept);
     if (rejection === null) done();
     else send(reply, rejection);
@@ -159,27 +143,19 @@ export function requireLogin(options: RequireLoginOptions = {}): Hook {
 
 /** Serves a page where users can list and log out their devices: `app.register(devices, { path: "/devices" })`. */
 export const devices: FastifyPluginCallback<DevicesOptions & { path: string }> = (app, { path, ...options }, done) => {
-  try {
+  const handler = async (request: FastifyRequest, reply: FastifyReply): Promise<FastifyReply> => {
+    const page = devicesPage(request.curfew, request.raw, { loginPage: options.loginPage });
+    return send(reply, await page.catch(toProblem));
+  };
+  register(done, () => {
     checkDevicesOptions(withoutFastifyOptions(options));
-  } catch (error) {
-    done(error as Error);
-    return;
-  }
-  app.route({
-    method: ["GET", "POST"],
-    url: path,
-    handler: (request, reply) =>
-      devicesPage(request.curfew, request.raw, { loginPage: options.loginPage }).then(
-        (page) => send(reply, page),
-        (error: unknown) => handleError(error, reply),
-      ),
+    app.route({ method: ["GET", "POST"], url: path, handler });
   });
-  done();
 };
 
-function handleError(error: unknown, reply: FastifyReply): FastifyReply {
-  if (!(error instanceof CurfewError)) throw error;
-  return send(reply, reportProblem(error));
+function toProblem(error: unknown): PlainResponse {
+  if (error instanceof CurfewError) return reportProblem(error);
+  throw error;
 }
 
 function send(reply: FastifyReply, { status, headers, body }: PlainResponse): FastifyReply {

@@ -9,22 +9,9 @@
  * @module
  */
 import type { IncomingMessage, ServerResponse } from "node:http";
-import {
-  type ArgumentsHost,
-  type CanActivate,
-  Catch,
-  createParamDecorator,
-  type DynamicModule,
-  type ExceptionFilter,
-  type ExecutionContext,
-  type FactoryProvider,
-  HttpException,
-  Inject,
-  Module,
-  type NestInterceptor,
-  type OnModuleInit,
-  type Type,
-} from "@nestjs/common";
+import type { ArgumentsHost, CanActivate, DynamicModule, ExceptionFilter, ExecutionContext } from "@nestjs/common";
+import type { FactoryProvider, NestInterceptor, OnModuleInit, Type } from "@nestjs/common";
+import { Catch, createParamDecorator, HttpException, Inject, Module } from "@nestjs/common";
 import { APP_FILTER, ApplicationConfig, HttpAdapterHost, ModulesContainer } from "@nestjs/core";
 import { CurfewError, SettingsError } from "./errors.js";
 import { makeMiddleware } from "./express.js";
@@ -64,23 +51,14 @@ export class CurfewModule {
 
   static forRootAsync({ useFactory, imports = [], inject = [], ...rest }: AsyncSettings): DynamicModule {
     checkOptions("forRootAsync", rest, ["useFactory", "imports", "inject"]);
-    const sessions = {
-      provide: Sessions,
-      inject,
-      useFactory: async (...injected: never[]) => new Sessions(await useFactory(...injected)),
-    };
-    const cacheCheck = {
-      provide: "curfew cache check",
-      inject: [ModulesContainer, ApplicationConfig],
-      useFactory: makeCacheCheck,
-    };
-    return {
-      module: CurfewModule,
-      global: true,
-      imports,
-      providers: [sessions, cacheCheck, { provide: APP_FILTER, useClass: CurfewFilter }],
-      exports: [Sessions],
-    };
+    const createSessions = async (...injected: never[]): Promise<Sessions> =>
+      new Sessions(await useFactory(...injected));
+    const providers = [
+      { provide: Sessions, inject, useFactory: createSessions },
+      { provide: "curfew cache check", inject: [ModulesContainer, ApplicationConfig], useFactory: makeCacheCheck },
+      { provide: APP_FILTER, useClass: CurfewFilter },
+    ];
+    return { module: CurfewModule, global: true, imports, providers, exports: [Sessions] };
   }
 
   constructor(host: HttpAdapterHost, sessions: Sessions) {
@@ -109,14 +87,10 @@ class GuardRejection extends HttpException {
   readonly extensions: object;
 
   constructor(rejection: PlainResponse) {
-    super(
-      rejection.headers["content-type"] === "text/plain"
-        ? rejection.body
-        : (JSON.parse(rejection.body || "{}") as object),
-      rejection.status,
-    );
+    const { status, headers, body } = rejection;
+    super(headers["content-type"] === "text/plain" ? body : (JSON.parse(body || "{}") as object), status);
     this.rejection = rejection;
-    this.extensions = graphqlExtensions(rejection.headers.location === undefined ? rejection.status : 401);
+    this.extensions = graphqlExtensions(headers.location === undefined ? status : 401);
   }
 }
 
@@ -131,9 +105,8 @@ export function requireLogin(options: RequireLoginOptions = {}): CanActivate {
       const request = requestOf(context);
       const rejection = guard(sessionOf(request), request.headers.accept);
       if (rejection === null) return true;
-      const error = new GuardRejection(rejection);
-      if (context.getType() === "http") setHeaders(context.switchToHttp().getResponse(), error.rejection);
-      throw error;
+      if (context.getType() === "http") setHeaders(context.switchToHttp().getResponse(), rejection);
+      throw new GuardRejection(rejection);
     },
   };
 }
@@ -155,17 +128,15 @@ interface KeyedCache {
  */
 export function perSession<Interceptor extends Type<NestInterceptor>>(interceptor: Interceptor): Interceptor {
   const Cache = interceptor as unknown as Type<KeyedCache>;
-  if (typeof (Cache.prototype as Partial<KeyedCache> | undefined)?.trackBy !== "function") {
-    throw new SettingsError(
-      "perSession needs a class with the method trackBy; pass CacheInterceptor of @nestjs/cache-manager, or do not cache user-specific pages",
-    );
-  }
+  const advice = "pass CacheInterceptor of @nestjs/cache-manager, or do not cache user-specific pages";
+  if (typeof (Cache.prototype as Partial<KeyedCache> | undefined)?.trackBy !== "function")
+    throw new SettingsError(`perSession needs a class with the method trackBy; ${advice}`);
   class SessionCache extends Cache {
     override async trackBy(context: ExecutionContext): Promise<unknown> {
       const key = (await super.trackBy(context)) as string | null | undefined;
       if (!key) return key;
-      const { sessionId, claims, hasBrowserId } = sessionOf(requestOf(context));
-      if (sessionId === null && hasBrowserId) return undefined;
+      const { sessionId, claims, context: request } = sessionOf(requestOf(context));
+      if (sessionId === null && request.cookies.browserId !== undefined) return undefined;
       return `${sessionId ?? "visitor"} ${claims?.curfew_change ?? 0} ${key}`;
     }
   }
@@ -174,28 +145,17 @@ export function perSession<Interceptor extends Type<NestInterceptor>>(intercepto
 
 /** Defers the check, because `useGlobalInterceptors` is called after providers are created. */
 function makeCacheCheck(modules: ModulesContainer, config: ApplicationConfig): OnModuleInit {
-  return {
-    onModuleInit: () => {
-      warnAboutPlainCache(modules, config);
-    },
-  };
+  return { onModuleInit: warnAboutPlainCache.bind(null, modules, config) };
 }
 
 /** This is only a warning, because the plain class is correct for pages that are the same for all users. */
 function warnAboutPlainCache(modules: ModulesContainer, config: ApplicationConfig): void {
-  const classes = [...modules.values()].flatMap(({ injectables, providers }) => [
-    ...injectables.values(),
-    ...providers.values(),
-  ]);
-  const names = [
-    ...classes.map(({ metatype }) => metatype?.name),
-    ...config.getGlobalInterceptors().map((interceptor) => interceptor.constructor.name),
-  ];
-  if (names.includes("CacheInterceptor")) {
-    process.emitWarning(
-      "CacheInterceptor serves one user's page to other users; use `perSession(CacheInterceptor)` from curfew/nest, or your own subclass for public pages",
-    );
-  }
+  const registries = [...modules.values()].flatMap(({ injectables, providers }) => [injectables, providers]);
+  const classes = registries.flatMap((registry) => [...registry.values()].map(({ metatype }) => metatype));
+  const globals = config.getGlobalInterceptors().map((interceptor) => interceptor.constructor);
+  if (![...classes, ...globals].some((type) => type?.name === "CacheInterceptor")) return;
+  const advice = "use `perSession(CacheInterceptor)` from curfew/nest, or your own subclass for public pages";
+  process.emitWarning(`CacheInterceptor serves one user's page to other users; ${advice}`);
 }
 
 /** Converts Curfew errors to problem document responses. */
@@ -221,16 +181,10 @@ function setHeaders(response: NestResponse, { headers }: PlainResponse): void {
 
 function requestOf(host: ArgumentsHost): NestRequest {
   const type = host.getType<string>();
-  const request =
-    type === "graphql"
-      ? host.getArgByIndex<{ req?: NestRequest }>(2).req
-      : type === "http"
-        ? host.switchToHttp().getRequest<NestRequest>()
-        : undefined;
+  if (type === "http") return host.switchToHttp().getRequest<NestRequest>();
+  const request = type === "graphql" ? host.getArgByIndex<{ req?: NestRequest }>(2).req : undefined;
   if (request !== undefined) return request;
-  throw new SettingsError(
-    "this handler has no HTTP request; for a WebSocket, open the session with `sessions.upgrade`",
-  );
+  throw new SettingsError("this handler has no HTTP request; open a WebSocket's session with `sessions.upgrade`");
 }
 
 function sessionOf({ curfew }: NestRequest): RequestSession {

@@ -9,13 +9,16 @@ import { cookies, headers } from "next/headers.js";
 import { after, type NextRequest, NextResponse } from "next/server.js";
 import { ambient, RequestScope } from "./client/request-scope.js";
 import { CurfewError, LoginRequired, StepUpRequired } from "./errors.js";
-import { type Cookie, withChanges } from "./web/cookies/cookies.js";
-import { checkDevicesOptions, devicesPage, type DevicesOptions } from "./web/devices-page.js";
-import { type GuardOptions, makeGuard, warnBeforeRedirect } from "./web/guard.js";
-import type { WebRequest } from "./web/request.js";
+import type { PlainResponse } from "./problem.js";
+import { type Cookie, nameOf } from "./web/cookies.js";
+import { checkDevicesOptions, type DevicesOptions, devicesPage } from "./web/devices.js";
+import { type GuardOptions, makeGuard, redirectToLogin } from "./web/guard.js";
+import { revokeRejected } from "./web/login.js";
+import { type Connection, isSafeMethod } from "./web/request.js";
 import type { RequestSession } from "./web/session.js";
 import { Sessions, type WebSettings } from "./web/sessions.js";
-import { mustBeAwaited } from "./web/unawaited.js";
+import { activeLoginWarning, isRejected } from "./web/state.js";
+import { mustBeAwaited, warnOnce } from "./web/warnings.js";
 
 export type RouteHandler<Context> = (request: NextRequest, context: Context) => Promise<Response>;
 /** A route handler that also receives the session. */
@@ -32,27 +35,20 @@ const HANDLER_MAX_MS = 3_600_000;
 
 type CookieStore = Awaited<ReturnType<typeof cookies>>;
 
-/** Each copy of this module has its own error classes, so only the copy that created `sessions` recognizes its errors. */
-interface Owner {
-  readonly sessions: Sessions;
-  readonly makeGuard: typeof makeGuard;
-  readonly redirectIfUncaught: typeof redirectIfUncaught;
-}
-
-interface SharedState {
-  settings?: WebSettings;
-  owner?: Owner;
-  hasWarned?: boolean;
+/** Next.js loads this module several times into one process. All copies share this state, and with it one verifier. */
+class SharedState {
+  settings: WebSettings | undefined;
+  /** Each copy has its own error classes, so only the copy that created `sessions` recognizes its errors. */
+  owner: ReturnType<typeof createOwner> | undefined;
   /** Each request has its own cookie store, and so does the render that follows a server action. */
-  requests?: WeakMap<CookieStore, { readonly cookie: string; readonly session: Promise<RequestSession> }>;
-  scopes?: WeakMap<CookieStore, RequestScope>;
+  readonly requests = new WeakMap<CookieStore, { cookie: string; session: Promise<RequestSession> }>();
+  readonly scopes = new WeakMap<CookieStore, RequestScope>();
   /** The cookies that this package has set, by the request's headers, which an action shares with its render. */
-  changes?: WeakMap<object, Map<string, string>>;
+  readonly changes = new WeakMap<object, Map<string, string>>();
 }
 
-/** Next.js loads this module several times into one process. All copies share one verifier. */
-const shared = globalThis as unknown as Record<symbol, SharedState | undefined>;
-const SHARED = Symbol.for("curfew.next");
+const shared = ((globalThis as Record<symbol, SharedState | undefined>)[Symbol.for("curfew.next")] ??=
+  new SharedState());
 
 // A server action can use a `Client` before it calls `curfew()`. Outside a request, `cookies` throws.
 ambient.find = async () => {
@@ -64,29 +60,25 @@ ambient.find = async () => {
 };
 
 function scopeOf(store: CookieStore): RequestScope {
-  const scopes = ((shared[SHARED] ??= {}).scopes ??= new WeakMap());
-  const scope = ambient.storage.getStore() ?? scopes.get(store) ?? new RequestScope();
-  if (!scopes.has(store))
-    after(() => {
-      scope.hasResponded = true;
-    });
-  scopes.set(store, scope);
+  const scope = ambient.storage.getStore() ?? shared.scopes.get(store) ?? new RequestScope();
+  if (!shared.scopes.has(store)) after(() => (scope.hasResponded = true));
+  shared.scopes.set(store, scope);
   return scope;
 }
 
 /** Supplies settings that aren't in the environment. Call it from `register` in `instrumentation.ts`. */
 export function configure(settings: WebSettings): void {
-  shared[SHARED]?.owner?.sessions.close();
-  shared[SHARED] = { settings };
+  shared.owner?.sessions.close();
+  shared.owner = undefined;
+  shared.settings = settings;
 }
 
-function owner(): Owner {
-  const state = (shared[SHARED] ??= {});
-  return (state.owner ??= { sessions: new Sessions(state.settings), makeGuard, redirectIfUncaught });
+function createOwner() {
+  return { sessions: new Sessions(shared.settings), makeGuard, redirectIfUncaught, warnOnce };
 }
 
-function sessions(): Sessions {
-  return owner().sessions;
+function owner(): ReturnType<typeof createOwner> {
+  return (shared.owner ??= createOwner());
 }
 
 /**
@@ -100,79 +92,60 @@ export function curfew(): Promise<RequestSession> {
 /** Calls during one request share a session, and therefore one check, until a cookie changes. */
 async function currentSession(): Promise<RequestSession> {
   const [requestHeaders, store] = await Promise.all([headers(), cookies()]);
+  const changes = shared.changes.get(requestHeaders) ?? new Map<string, string>();
+  shared.changes.set(requestHeaders, changes);
   // Never read credentials from the cookie store, which decodes values and keeps only one cookie of each name.
-  const cookie = withChanges(requestHeaders.get("cookie"), changedCookies(requestHeaders));
-  const requests = ((shared[SHARED] ??= {}).requests ??= new WeakMap());
-  const opened = requests.get(store);
+  const kept = (requestHeaders.get("cookie")?.split(";") ?? []).filter((pair) => !changes.has(nameOf(pair) ?? ""));
+  const cookie = [...kept, ...[...changes].flatMap(([name, value]) => (value ? `${name}=${value}` : []))].join(";");
+  const opened = shared.requests.get(store);
   if (opened?.cookie === cookie) return opened.session;
-  const session = openSession(requestHeaders, store, cookie);
-  requests.set(store, { cookie, session });
+  const session = openSession((name) => (name === "cookie" ? cookie : requestHeaders.get(name)), store, changes);
+  shared.requests.set(store, { cookie, session });
   return session;
 }
 
-function changedCookies(requestHeaders: object): Map<string, string> {
-  const changes = ((shared[SHARED] ??= {}).changes ??= new WeakMap());
-  const changed = changes.get(requestHeaders) ?? new Map<string, string>();
-  changes.set(requestHeaders, changed);
-  return changed;
-}
-
-async function openSession(
-  requestHeaders: Pick<Headers, "get" | "has">,
-  store: CookieStore,
-  cookieHeader: string,
-): Promise<RequestSession> {
-  const header = (name: string): string | null => (name === "cookie" ? cookieHeader : requestHeaders.get(name));
+async function openSession(header: Headers["get"], store: CookieStore, changes: Map<string, string>) {
+  const { sessions } = owner();
   // Next.js doesn't expose the method here, but browsers send `Origin` with every POST.
-  const method = requestHeaders.has("origin") ? "POST" : "GET";
-  const request: WebRequest = { method, header, ...readForwarded(requestHeaders) };
-  const hasBody = Number(requestHeaders.get("content-length")) > 0 || requestHeaders.has("transfer-encoding");
-  const session = await sessions().openWebRequest(
-    request,
-    {
-      mayBeReadOnly: !hasBody && !requestHeaders.has("origin"),
-      hasBegun: () => false,
-      setCookie: (cookie) => {
-        setNextCookie(store, cookie);
-        changedCookies(requestHeaders).set(cookie.name, cookie.value);
-      },
-    },
-    scopeOf(store),
-  );
+  const method = header("origin") === null ? "GET" : "POST";
+  const request = { method, header, connection: () => readConnection(header) };
+  const hasBody = Number(header("content-length")) > 0 || header("transfer-encoding") !== null;
+  const setCookie = (cookie: Cookie): void => {
+    setNextCookie(store, cookie);
+    changes.set(cookie.name, cookie.value);
+  };
+  const response = { mayBeReadOnly: !hasBody && method === "GET", setCookie };
+  const session = await sessions.open(request, response, scopeOf(store));
+  const { context } = session;
   // A body indicates a POST, such as a server action, whose response is never cached.
-  if (!hasBody && !sessions().isInFetch) preventRouteCaching(store, session);
-  const isAction =
-    requestHeaders.has("next-action") || (hasBody && requestHeaders.get("sec-fetch-mode") === "navigate");
+  const mayBeCached = !hasBody && !sessions.isInFetch;
+  if (mayBeCached && (context.login !== null || context.cookies.browserId !== undefined)) preventRouteCaching(store);
+  const isAction = header("next-action") !== null || (hasBody && header("sec-fetch-mode") === "navigate");
   // While the session is active, a redirect would make a failed logout look successful.
-  if (isAction && !sessions().isInFetch && session.activeLoginWarning === undefined)
-    session.adaptErrors(owner().redirectIfUncaught);
+  if (isAction && !sessions.isInFetch && !activeLoginWarning(context.state))
+    context.adaptError = owner().redirectIfUncaught;
   after(() => {
-    shared[SHARED]?.requests?.delete(store);
-    session.endHandler();
-    session.close();
+    shared.requests.delete(store);
+    context.endHandler();
+    context.stopWatch();
   });
-  session.beginHandler();
-  session.endHandler(HANDLER_MAX_MS);
+  context.beginHandler(HANDLER_MAX_MS);
   return session;
 }
 
 /** Wraps a route handler and passes it the session. `LoginRequired` becomes a 401 response, and `Unavailable` a 503. */
 export function route<Context>(handler: SessionHandler<Context>): RouteHandler<Context> {
   return (request, context) =>
-    sessions().fetch(
-      request,
-      async (session) => {
-        try {
-          return await handler(request, session, context);
-        } catch (error) {
-          // `redirect()` throws, and Next.js then sends only the cookies in its own store.
-          const changes = error instanceof CurfewError ? [] : session.finalizeCookies();
-          for (const cookie of changes) setNextCookie(await cookies(), cookie);
-          throw error;
-        }
-      },
-      readForwarded(request.headers),
-    );
+    serve(request, async (session) => {
+      try {
+        return await handler(request, session, context);
+      } catch (error) {
+        // `redirect()` throws, and Next.js then sends only the cookies in its own store.
+        const changes = error instanceof CurfewError ? [] : session.context.finalizeCookies();
+        for (const cookie of changes) setNextCookie(await cookies(), cookie);
+        throw error;
+      }
+    });
 }
 
 /**
@@ -181,68 +154,57 @@ export function route<Context>(handler: SessionHandler<Context>): RouteHandler<C
  */
 export function protect(options: ProtectOptions = {}): (request: NextRequest) => Promise<Response> {
   makeGuard(options); // Rejects invalid options at startup.
-  return (request) =>
-    sessions().fetch(
-      request,
-      async (session) => {
-        const isAction = request.method === "POST" && request.headers.has("next-action");
-        // The login page would look like a successful logout, so an active session and a script get 401 instead.
-        const mayBeLogout = session.mayBeRejectedLogout;
-        const leavesPage = isAction || (request.headers.get("sec-fetch-mode") ?? "navigate") === "navigate";
-        if (mayBeLogout && leavesPage) {
-          if (session.activeLoginWarning !== undefined) {
-            const warning = warnBeforeRedirect(options.loginPage ?? "/", session.activeLoginWarning);
-            return new Response(warning.body, warning);
-          }
-          await session.revokeRejectedTokens();
-        }
-        // Otherwise, assume HTML, because the Next.js router fetches pages with other `Accept` values.
-        const rejection = owner().makeGuard(options)(session, mayBeLogout && !leavesPage ? undefined : "text/html");
-        // Override the page's header, which would let a CDN cache a static page for a year.
-        if (rejection === null) return NextResponse.next({ headers: { "cache-control": "private, no-store" } });
-        const { status, headers, body } = rejection;
-        const location =
-          (isAction || isFormAction(request)) && status === 401 && !session.hasUser ? "/" : headers.location;
-        if (location === undefined) return new Response(body, { status, headers });
-        return isAction
-          ? redirectAction(request, location)
-          : NextResponse.redirect(new URL(location, request.url), 303);
-      },
-      readForwarded(request.headers),
-    );
+  return (request) => serve(request, (session) => guardPage(request, session, options));
+}
+
+function serve(request: NextRequest, handler: (session: RequestSession) => Promise<Response>): Promise<Response> {
+  const connection = readConnection((name) => request.headers.get(name));
+  return owner().sessions.fetch(request, handler, connection);
+}
+
+async function guardPage(request: NextRequest, session: RequestSession, options: ProtectOptions): Promise<Response> {
+  const [{ context }, mode] = [session, request.headers.get("sec-fetch-mode")];
+  const isAction = request.method === "POST" && request.headers.has("next-action");
+  const isChange = !isSafeMethod(request.method) && !context.application.crossSite.isForged(context.request);
+  // The login page would look like a successful logout, so an active session and a script get 401 instead.
+  const mayBeLogout =
+    isChange && !session.userId && context.presented.some((entry) => entry.isCookie && isRejected(entry));
+  const leavesPage = isAction || (mode ?? "navigate") === "navigate";
+  if (mayBeLogout && leavesPage) {
+    if (activeLoginWarning(context.state)) return toResponse(redirectToLogin(context, options.loginPage ?? "/"));
+    await context.perform(() => revokeRejected(context, context.presented));
+  }
+  // Otherwise, assume HTML, because the Next.js router fetches pages with other `Accept` values.
+  const rejection = owner().makeGuard(options)(session, mayBeLogout && !leavesPage ? undefined : "text/html");
+  // Override the page's header, which would let a CDN cache a static page for a year.
+  if (rejection === null) return NextResponse.next({ headers: { "cache-control": "private, no-store" } });
+  // Without JavaScript, a browser submits a server action as a multipart form.
+  const isFormAction = mode === "navigate" && request.headers.get("content-type")?.startsWith("multipart/form-data");
+  const location =
+    (isAction || isFormAction) && rejection.status === 401 && !session.userId ? "/" : rejection.headers.location;
+  if (location === undefined) return toResponse(rejection);
+  return isAction ? redirectAction(request, location) : NextResponse.redirect(new URL(location, request.url), 303);
 }
 
 /** Serves a page where users can list and log out their devices. In `route.ts`: `export const { GET, POST } = devices()`. */
 export function devices(options?: DevicesOptions): { GET: RouteHandler<unknown>; POST: RouteHandler<unknown> } {
   checkDevicesOptions(options);
-  const handler = route(async (request, session) => {
-    const { status, headers, body } = await devicesPage(session, request, options);
-    return new Response(body, { status, headers });
-  });
+  const handler = route((request, session) => devicesPage(session, request, options).then(toResponse));
   return { GET: handler, POST: handler };
 }
 
-/** Without JavaScript, a browser submits a server action as a multipart form. */
-function isFormAction({ headers }: NextRequest): boolean {
-  return (
-    headers.get("sec-fetch-mode") === "navigate" &&
-    headers.get("content-type")?.startsWith("multipart/form-data") === true
-  );
+function toResponse({ status, headers, body }: PlainResponse): Response {
+  return new Response(body, { status, headers });
 }
 
 /** Makes the router navigate. The browser would follow an HTTP redirect itself and pass HTML to the router, which fails. */
 function redirectAction(request: NextRequest, location: string): Response {
   // Behind a proxy, `request.url` may contain an internal address.
-  const origin = request.headers.get("origin") ?? "";
-  const page =
-    /^https?:/.test(origin) && URL.canParse(origin)
-      ? new URL(origin).origin + new URL(request.url).pathname
-      : request.url;
-  const target = new URL(location, page).href.replaceAll(";", "%3B");
-  return new Response(null, {
-    status: 401,
-    headers: { "x-action-redirect": `${target};replace`, "www-authenticate": "Bearer", "cache-control": "no-store" },
-  });
+  const origin = URL.parse(request.headers.get("origin") ?? "")?.origin ?? "";
+  const page = /^https?:/.test(origin) ? origin + new URL(request.url).pathname : request.url;
+  const target = `${new URL(location, page).href.replaceAll(";", "%3B")};replace`;
+  const headers = { "x-action-redirect": target, "www-authenticate": "Bearer", "cache-control": "no-store" };
+  return new Response(null, { status: 401, headers });
 }
 
 /** Adds the digest by which Next.js recognizes `redirect("/")`. It copies the error, which other requests may share. */
@@ -253,51 +215,27 @@ function redirectIfUncaught(error: CurfewError): CurfewError {
 }
 
 /** Sets a dummy cookie, which stops nginx from caching the response. Without `route`, no other header can be set. */
-function preventRouteCaching(store: CookieStore, session: RequestSession): void {
-  if (!session.hasUser && !session.hasBrowserId) return;
+function preventRouteCaching(store: CookieStore): void {
   try {
     store.set({ name: "curfew-private", value: "", maxAge: 0 });
   } catch {
     // This throws in pages, which Next.js already marks as private, and in `after`, when the response has been sent.
     return;
   }
-  const state = (shared[SHARED] ??= {});
-  if (state.hasWarned === true) return;
-  state.hasWarned = true;
-  process.emitWarning(
-    "a route handler calls `curfew()`, so a cache may serve its response to other users; wrap the handler in `route` from curfew/next, and use `protect` in a proxy",
-  );
+  const advice = "wrap the handler in `route` from curfew/next, and use `protect` in a proxy";
+  owner().warnOnce(`a route handler calls \`curfew()\`, so a cache may serve its response to other users; ${advice}`);
 }
 
 /** Next.js sets these headers itself if no proxy has done so. */
-function readForwarded(requestHeaders: Pick<Headers, "get">): Pick<WebRequest, "secure" | "host" | "ip"> {
+function readConnection(header: Headers["get"]): Connection {
   return {
-    secure: requestHeaders.get("x-forwarded-proto")?.split(",")[0] === "https",
-    host: requestHeaders.get("x-forwarded-host") ?? requestHeaders.get("host") ?? "",
-    ip: requestHeaders.get("x-real-ip") ?? requestHeaders.get("x-forwarded-for")?.split(",")[0]?.trim() ?? null,
+    secure: header("x-forwarded-proto")?.split(",")[0] === "https",
+    host: header("x-forwarded-host") ?? header("host") ?? "",
+    ip: header("x-real-ip") ?? header("x-forwarded-for")?.split(",")[0]?.trim() ?? null,
   };
 }
 
-function setNextCookie(store: CookieStore, cookie: Cookie): void {
-  const {
-    name,
-    value,
-    maxAgeSeconds,
-    endsWithBrowser = false,
-    secure,
-    domain,
-    sameSite = "lax",
-    partitioned = false,
-  } = cookie;
-  store.set({
-    name,
-    value,
-    ...(!endsWithBrowser && { maxAge: maxAgeSeconds }),
-    secure,
-    httpOnly: true,
-    sameSite,
-    partitioned,
-    path: "/",
-    ...(domain === null ? {} : { domain }),
-  });
+function setNextCookie(store: CookieStore, { maxAge, domain, ...cookie }: Cookie): void {
+  const optional = { ...(maxAge !== undefined && { maxAge }), ...(domain && { domain }) };
+  store.set({ ...cookie, ...optional, httpOnly: true, path: "/" });
 }

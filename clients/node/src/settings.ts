@@ -56,7 +56,7 @@ const ACCEPT_SECONDS_MAX = 86_400;
 const SETTING_NAMES = [
   ...["nodes", "apiKey", "issuer", "audience", "leewaySeconds", "timeoutMs", "ca", "stale", "acceptSeconds"],
   ...["cookie", "secure", "domain", "sameSite", "trustedOrigins", "crossSitePaths", "passivePaths", "feed", "onOutage"],
-  ...["lifetimeSeconds", "idleTimeoutSeconds", "remember"],
+  ...["lifetimeSeconds", "idleTimeoutSeconds", "remember", "partitioned"],
 ];
 
 /** Applies environment variables and defaults. Throws if a setting is invalid. */

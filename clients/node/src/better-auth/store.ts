@@ -6,7 +6,7 @@ import type { ChangeRequest, StartRequest } from "../client/api.js";
 import type { AuthenticatedSession, Client } from "../client/client.js";
 import type { Selector } from "../client/selector.js";
 import { CurfewError, hasCode, LoginRequired } from "../errors.js";
-import { decodeEntries, encodeEntries } from "../web/data/entries.js";
+import { decodeEntries, encodeEntries } from "./entries.js";
 
 /** The name of the data entry that contains the session, and of the attribute that contains its encrypted token. */
 const ENTRY = "better_auth";

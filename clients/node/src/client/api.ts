@@ -171,6 +171,17 @@ export interface components {
          * @enum {string}
          */
         Consistency: "local" | "strict";
+        /** @description Changes to the keys of a new session's data, in this order: `clear`, `remove`, `set`. */
+        DataChanges: {
+            /** @description If `true`, removes all keys. */
+            clear?: boolean | null;
+            /** @description The keys to remove. */
+            remove?: string[] | null;
+            /** @description The values to store. */
+            set?: {
+                [key: string]: string;
+            } | null;
+        };
         /** @description When and why a session ended. */
         EndedSession: {
             /** @description When the session ended. */
@@ -203,6 +214,24 @@ export interface components {
              * @description The number of sessions that it has handled so far.
              */
             sessions: number;
+        };
+        /** @description A session's keys and values. */
+        KeysResponse: {
+            /** @description The session's attribute of this name, in which the SDKs record when its cookie ends. */
+            cookie_lifetime?: unknown;
+            /**
+             * Format: uint64
+             * @description The time until the session expires, even if it is in use.
+             */
+            expires_in_seconds: number;
+            /** @description The user of a provisional session, who has not been authenticated. */
+            provisional_user_id?: string | null;
+            /** @description The session that has this data. */
+            session_id: string;
+            /** @description The value of each key. */
+            values: {
+                [key: string]: string;
+            };
         };
         /** @description One node's progress during a confirmation. */
         NodeProgress: {
@@ -501,6 +530,8 @@ export interface components {
             } | null;
             /** @description Base64-encoded data to store with the session. Its size is limited by the policy's `session_data_max_bytes`. */
             data?: string | null;
+            /** @description Changes keys of the data that the session starts with, including inherited data. No node ever serves the login without these changes, so use them for a value that restricts it. */
+            data_changes?: components["schemas"]["DataChanges"] | null;
             /** @description The factors that your application has verified, at most 16. */
             factors?: components["schemas"]["FactorRequest"][] | null;
             /**
@@ -692,10 +723,12 @@ export type ChangeSessionsRequest = components['schemas']['ChangeSessionsRequest
 export type Confirm = components['schemas']['Confirm'];
 export type Confirmation = components['schemas']['Confirmation'];
 export type Consistency = components['schemas']['Consistency'];
+export type DataChanges = components['schemas']['DataChanges'];
 export type EndedSession = components['schemas']['EndedSession'];
 export type FactorRequest = components['schemas']['FactorRequest'];
 export type FactorShape = components['schemas']['FactorShape'];
 export type InProgress = components['schemas']['InProgress'];
+export type KeysResponse = components['schemas']['KeysResponse'];
 export type NodeProgress = components['schemas']['NodeProgress'];
 export type Nodes = components['schemas']['Nodes'];
 export type OperationKind = components['schemas']['OperationKind'];

@@ -12,6 +12,7 @@ import type {
   StartRequest,
 } from "./api.js";
 import { type Call, FailoverTransport, type Transport } from "./transport.js";
+import { READ_DATA_PATH } from "./batch.js";
 import { checkIdToken } from "./id-token.js";
 import type { RequestScope } from "./request-scope.js";
 import { checkSelector, LOGIN_CRITERIA, mayWait, type Selector, toSelector } from "./selector.js";
@@ -195,7 +196,7 @@ export class Client {
 
   /** Calls a route that has no dedicated method, with the same retries and errors. */
   async request<Result = unknown>({ method, path, body, bearer, ...options }: ApiRequest): Promise<Result> {
-    return this.#call({ method, path, body, bearer, isWrite: method !== "GET" }, options);
+    return this.#call({ method, path, body, bearer, isWrite: method !== "GET" && path !== READ_DATA_PATH }, options);
   }
 
   /** Closes the pooled connections. Idle connections do not keep the process alive. */

@@ -21,9 +21,13 @@ export class NodeList {
     this.#nodes = [...this.#nodes.filter((other) => other !== node), node];
   }
 
-  recordSuccess(node: URL, position: string | null): void {
+  recordSuccess(node: URL, position: unknown): void {
     if (this.#nodes[0] !== node) this.#nodes = [node, ...this.#nodes.filter((other) => other !== node)];
-    if (position !== null && !isBefore(position, this.#position)) this.#position = position;
+    this.recordPosition(position);
+  }
+
+  recordPosition(position: unknown): void {
+    if (typeof position === "string" && !isBefore(position, this.#position)) this.#position = position;
   }
 
   /** Called when the cluster was restored from a backup that predates the last write. */

@@ -7,6 +7,8 @@ export class RequestScope {
   readonly startedMs = performance.now();
   /** Timers and workers can inherit a request's async context, so it applies only until the response begins. */
   hasResponded = false;
+  /** The number of writes that the request has sent. */
+  writeCount = 0;
   #id: string | undefined;
   /** Settles when the writes that only the async context attributes to this request have returned. */
   #ambientWrites: Promise<unknown> | undefined;
@@ -47,31 +49,39 @@ export class RequestScope {
   }
 }
 
-type Emit = (name: string | symbol, ...values: unknown[]) => boolean;
+type Storage = InstanceType<typeof AsyncLocalStorage<RequestScope | null>>;
+type Emit = (this: EventEmitter, name: string | symbol, ...values: unknown[]) => boolean;
 
 interface Ambient {
-  readonly storage: InstanceType<typeof AsyncLocalStorage<RequestScope | null>>;
+  readonly storage: Storage;
   /** Set by a framework whose handlers this package can't wrap. */
   find?: () => Promise<RequestScope | null>;
 }
 
+const SHARED = Symbol.for("curfew.request");
+
 /** Global, because bundlers load this module more than once. */
-export const ambient = ((globalThis as unknown as Record<symbol, Ambient | undefined>)[Symbol.for("curfew.request")] ??=
-  createAmbient());
+export const ambient = ((globalThis as Record<symbol, Ambient | undefined>)[SHARED] ??= { storage: sharedStorage() });
 
 /**
  * A pooled connection keeps the async context of the request that opened it, and runs the callbacks of other requests
  * in that context. A login in flight would then take their revocations for its own, so socket events have no request.
+ *
+ * Each of Jest's sandboxes has its own globals, but all share `Socket`, where a wrapper keeps its sandbox in memory.
+ * The process therefore has one wrapper, and one storage that is kept alongside it.
  */
-function createAmbient(): Ambient {
+function sharedStorage(): Storage {
+  const prototype = Socket.prototype as { emit: Emit; [SHARED]?: Storage };
+  if (prototype[SHARED] !== undefined) return prototype[SHARED];
   const storage = new AsyncLocalStorage<RequestScope | null>();
-  const parent = Object.getPrototypeOf(Socket.prototype) as EventEmitter;
-  const own = Object.getOwnPropertyDescriptor(Socket.prototype, "emit")?.value as Emit | undefined;
-  Socket.prototype.emit = function (this: EventEmitter, ...event: Parameters<Emit>): boolean {
-    const emit = (): boolean => (own ? own.apply(this, event) : parent.emit.apply(this, event));
-    return storage.getStore() ? storage.run(null, emit) : emit();
+  const parent = Object.getPrototypeOf(prototype) as { emit: Emit };
+  const own = Object.getOwnPropertyDescriptor(prototype, "emit")?.value as Emit | undefined;
+  Object.defineProperty(prototype, SHARED, { value: storage });
+  prototype.emit = function (...event) {
+    const emit = own ?? parent.emit;
+    return storage.getStore() ? storage.run(null, () => emit.apply(this, event)) : emit.apply(this, event);
   };
-  return { storage };
+  return storage;
 }
 
 /** Returns the request whose handler is running, if any. */

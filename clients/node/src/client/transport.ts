@@ -1,12 +1,13 @@
 /** Tries a call on each node in turn until one returns a result or the timeout expires. */
 import { randomUUID, sleep } from "../builtins.js";
-import { ApiKeyRefused, LoginRequired, Unavailable, type CurfewError } from "../errors.js";
+import { ApiKeyRefused, type CurfewError, isOutage, unauthorized, Unavailable } from "../errors.js";
 import { HttpClient, NodeError } from "../http/http.js";
 import { withHttpProperties } from "../problem.js";
+import { isServerless } from "../runtime.js";
 import type { ResolvedSettings } from "../settings.js";
 import { activeFakeCluster } from "../fake-cluster-hook.js";
-import { Batcher } from "./batch.js";
-import { decodeResponse, parseResponse, type Failure } from "./response.js";
+import { BATCH_PATHS, Batcher, WRITE_DATA_PATH } from "./batch.js";
+import { decodeResponse, type Failure, type NodeResponse, parseResponse } from "./response.js";
 import { NodeList } from "./node-list.js";
 import { currentScope, type RequestScope } from "./request-scope.js";
 
@@ -16,6 +17,8 @@ const MAX_TIMEOUT_SHARES = 5;
 /** Limits how often a write is resent to find out whether an operation came before its request. */
 const OVERLAP_RETRIES_MAX = 4;
 const BACKOFF_MS = { min: 50, max: 1_000 };
+const BATCHED_BODY_MAX_CHARS = 64 * 1024;
+const RESPONSE_MAX_BYTES = 64 * 1024 * 1024;
 const NO_RESPONSE_CODE = "no_answer";
 
 export interface Call {
@@ -43,9 +46,19 @@ export interface Call {
 
 /** The parts of a call that all attempts share. */
 interface Prepared {
+  readonly call: Call;
+  /** The headers that can differ between the calls of a batch. */
   readonly headers: Record<string, string>;
   readonly body: string | undefined;
   readonly scope: RequestScope | null;
+  /** By `performance.now()`. */
+  readonly deadlineMs: number;
+}
+
+interface Queued {
+  readonly request: Prepared;
+  readonly resolve: (value: unknown) => void;
+  readonly reject: (error: unknown) => void;
 }
 
 type Result = { readonly value: unknown } | Failure | string;
@@ -55,14 +68,15 @@ export type Transport = Pick<FailoverTransport, "call" | "close">;
 export class FailoverTransport {
   readonly #settings: ResolvedSettings;
   readonly #http: HttpClient;
-  readonly #batcher: Batcher;
+  readonly #batcher: Batcher<Queued> | null;
   readonly #nodes: NodeList;
   readonly #fakeCluster = activeFakeCluster();
 
   constructor(settings: ResolvedSettings, isLongRunning = true) {
     this.#settings = settings;
     this.#http = new HttpClient(settings, { isBackground: false });
-    this.#batcher = new Batcher(this.#http, isLongRunning);
+    // A serverless platform may not let one request wait for the I/O of another.
+    this.#batcher = isLongRunning && !isServerless() ? new Batcher((queue) => this.#sendBatch(queue)) : null;
     this.#nodes = new NodeList(settings.nodes);
   }
 
@@ -73,7 +87,7 @@ export class FailoverTransport {
   /** Returns the parsed response body. */
   async call(call: Call): Promise<unknown> {
     if (!call.isWrite || call.ignoreOverlap === true || call.scope === null) return this.#send(call, null);
-    const isData = call.path === "/v1/sessions/data";
+    const isData = call.path === WRITE_DATA_PATH;
     if (call.scope !== undefined) return this.#send(call, isData ? call.scope : await call.scope.settle());
     const scope = await currentScope();
     const response = this.#send(call, scope);
@@ -82,17 +96,64 @@ export class FailoverTransport {
     return response;
   }
 
-  async #send(call: Call, scope: RequestScope | null): Promise<unknown> {
-    const timeoutMs = call.timeoutMs ?? this.#settings.timeoutMs;
-    let deadline = performance.now() + timeoutMs;
+  #send(call: Call, scope: RequestScope | null): Promise<unknown> {
+    const { method, path, bearer, signal, isWrite, isProbe, timeoutMs = this.#settings.timeoutMs } = call;
     const body = call.body && JSON.stringify(call.body);
-    const request = { headers: this.#headers(call, scope), body, scope };
+    const request = { call, headers: callHeaders(call, scope), body, scope, deadlineMs: performance.now() + timeoutMs };
+    if (scope !== null) scope.writeCount++;
     const fakeResponse = this.#fakeCluster?.respond({ ...call, body, scope });
     if (fakeResponse !== undefined) {
       const result = parseResponse(decodeResponse(fakeResponse));
-      if ("error" in result) throw withHttpProperties(result.error);
-      return result.value;
+      return "error" in result ? Promise.reject(withHttpProperties(result.error)) : Promise.resolve(result.value);
     }
+    const isSmall =
+      method === "POST" && BATCH_PATHS.includes(path) && (body?.length ?? Infinity) <= BATCHED_BODY_MAX_CHARS;
+    if (this.#batcher === null || !isSmall || bearer !== undefined || signal || isProbe) return this.#failOver(request);
+    return new Promise((resolve, reject) => {
+      this.#batcher?.add(`${path} ${timeoutMs} ${String(isWrite)}`, { request, resolve, reject });
+    });
+  }
+
+  /** Sends the calls with one timer and one failover loop. A call that gets no final result then continues alone. */
+  async #sendBatch(queue: readonly Queued[]): Promise<void> {
+    const [first] = queue;
+    if (first === undefined) return;
+    if (queue.length === 1) return this.#failOver(first.request).then(first.resolve, first.reject);
+    let responses: readonly NodeResponse[] | undefined;
+    try {
+      const call = { method: "POST", path: "/v1/batch", isWrite: first.request.call.isWrite };
+      const body = `{"requests":[${queue.map(encodeCall).join(",")}]}`;
+      const result = await this.#failOver({
+        call,
+        headers: {},
+        body,
+        scope: null,
+        deadlineMs: first.request.deadlineMs,
+      });
+      responses = (result as { responses?: NodeResponse[] } | null)?.responses;
+    } catch (error) {
+      if (isOutage(error)) {
+        // Each caller gets a copy, because frameworks add a request's headers to an error.
+        for (const { reject } of queue) reject(withHttpProperties(new Unavailable(error.message, error)));
+        return;
+      }
+    }
+    for (const [index, queued] of queue.entries())
+      this.#settle(queued, responses?.length === queue.length ? responses[index] : undefined);
+  }
+
+  /** `response` is missing if the node refused the batch as a whole. */
+  #settle({ request, resolve, reject }: Queued, response: NodeResponse | undefined): void {
+    const result = response && parseResponse(response);
+    this.#nodes.recordPosition(response?.headers["curfew-position"]);
+    if (result && "value" in result) resolve(result.value);
+    else if (result && isFinal(result)) reject(withHttpProperties(result.error));
+    else this.#failOver(request).then(resolve, reject);
+  }
+
+  async #failOver(request: Prepared): Promise<unknown> {
+    const { call } = request;
+    let deadline = request.deadlineMs;
     let firstReason: string | undefined;
     let progress = -1;
     rounds: for (let round = 0; ; round++) {
@@ -103,7 +164,6 @@ export class FailoverTransport {
         if (remainingMs <= 0) break;
         const result = await this.#attemptInOrder(
           node,
-          call,
           request,
           attemptTimeoutMs(remainingMs, nodes.length - index, call),
         );
@@ -117,7 +177,7 @@ export class FailoverTransport {
         if (!result.isRetryable) throw withHttpProperties(result.error);
         if (result.progress !== undefined && result.progress > progress) {
           progress = result.progress;
-          deadline = performance.now() + timeoutMs;
+          deadline = performance.now() + (call.timeoutMs ?? this.#settings.timeoutMs);
           continue rounds;
         }
         errors.push(result.error);
@@ -130,11 +190,11 @@ export class FailoverTransport {
   }
 
   /** Resends a write that a node rejected because of an operation, unless a revocation followed the request's start. */
-  async #attemptInOrder(node: URL, call: Call, request: Prepared, timeoutMs: number): Promise<Result> {
+  async #attemptInOrder(node: URL, request: Prepared, timeoutMs: number): Promise<Result> {
     const { headers, scope } = request;
     for (let retries = 0; ;) {
       const sentMs = performance.now();
-      const result = await this.#attempt(node, call, request, timeoutMs);
+      const result = await this.#attempt(node, request, timeoutMs);
       const operation = typeof result === "object" && "error" in result ? result.supersededBy : undefined;
       if (operation === undefined || scope === null || operation.position === headers["curfew-after"]) return result;
       const requestAgeMs = performance.now() - scope.startedMs;
@@ -149,25 +209,30 @@ export class FailoverTransport {
   }
 
   /** Returns the response, or a string that explains why there was none. */
-  async #attempt(node: URL, call: Call, request: Prepared, timeoutMs: number): Promise<Result> {
+  async #attempt(node: URL, request: Prepared, timeoutMs: number): Promise<Result> {
+    const { call, body } = request;
     const { method, path, signal } = call;
     const { position } = this.#nodes;
     const apiKey = this.#settings.apiKey.value;
     const headers = {
       authorization: `Bearer ${call.bearer ?? apiKey}`,
+      accept: "application/json",
+      ...(body !== undefined && { "content-type": "application/json" }),
       ...request.headers,
       ...(!call.isWrite && position !== null && { "curfew-position": position }),
     };
     try {
-      const response = await this.#batcher.send({ node, path, method, headers, body: request.body, timeoutMs, signal });
-      const result = parseResponse(response);
+      const response = await this.#http.send(
+        { node, path, method, headers, body, timeoutMs, signal },
+        RESPONSE_MAX_BYTES,
+      );
+      const result = parseResponse(decodeResponse(response));
       const isKeyRejected = call.bearer === undefined && "error" in result && result.error instanceof ApiKeyRefused;
-      if (isKeyRejected && this.#settings.apiKey.reload(apiKey))
-        return await this.#attempt(node, call, request, timeoutMs);
+      if (isKeyRejected && this.#settings.apiKey.reload(apiKey)) return await this.#attempt(node, request, timeoutMs);
       if ("error" in result && result.error.code === "position_ahead") this.#nodes.clearPosition();
       else if ("error" in result && result.isRetryable && result.progress === undefined)
         this.#nodes.recordFailure(node);
-      else this.#nodes.recordSuccess(node, response.headers["curfew-position"]?.toString() ?? null);
+      else this.#nodes.recordSuccess(node, response.headers["curfew-position"]);
       return result;
     } catch (error) {
       if (!(error instanceof NodeError)) throw error;
@@ -175,19 +240,27 @@ export class FailoverTransport {
       return error.message;
     }
   }
+}
 
-  #headers({ bearer, body, isWrite, idempotencyKey, trace }: Call, scope: RequestScope | null): Record<string, string> {
-    if (bearer !== undefined && !/^[\x21-\x7e]+$/.test(bearer)) {
-      throw new LoginRequired("the credential contains invalid characters", { code: "token_invalid", status: 401 });
-    }
-    return {
-      accept: "application/json",
-      ...trace,
-      ...(scope && { "curfew-request": scope.id }),
-      ...(body === undefined ? {} : { "content-type": "application/json" }),
-      ...(isWrite ? { "idempotency-key": idempotencyKey ?? randomUUID() } : {}),
-    };
-  }
+function callHeaders(
+  { bearer, isWrite, idempotencyKey, trace }: Call,
+  scope: RequestScope | null,
+): Record<string, string> {
+  if (bearer !== undefined && !/^[\x21-\x7e]+$/.test(bearer))
+    throw unauthorized("token_invalid", "the credential contains invalid characters");
+  const headers = { ...trace };
+  if (scope !== null) headers["curfew-request"] = scope.id;
+  if (isWrite) headers["idempotency-key"] = idempotencyKey ?? randomUUID();
+  return headers;
+}
+
+function encodeCall({ request: { call, headers, body = "" } }: Queued): string {
+  return `{"path":"${call.path}","headers":${JSON.stringify(headers)},"body":${body}}`;
+}
+
+/** Whether sending the call again could not change its result. */
+function isFinal({ error, isRetryable, supersededBy }: Failure): boolean {
+  return !isRetryable && supersededBy === undefined && !(error instanceof ApiKeyRefused);
 }
 
 /** Reserves time for the remaining nodes, in case this one hangs. */

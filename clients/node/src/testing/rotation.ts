@@ -1,6 +1,6 @@
 /** The fake cluster's refresh tokens, which have the same format and rules as a real node's. */
 import { randomBytes } from "../builtins.js";
-import { isRefreshToken } from "../web/cookies/session-cookie.js";
+import { isRefreshToken } from "../web/cookies.js";
 
 const ROTATION_AGE_MS = 600_000;
 

@@ -40,10 +40,8 @@ export function assertGuardsReachable(app: ExpressApp): void {
 }
 
 function checkRouter(layers: readonly Layer[]): void {
-  const globalLayers = layers.filter(
-    ({ handle, slash, regexp }) => guards.has(handle) || (slash ?? regexp?.fast_slash),
-  );
-  checkOrder(globalLayers, "the handler of `use`");
+  const isGlobal = ({ handle, slash, regexp }: Layer): unknown => guards.has(handle) || (slash ?? regexp?.fast_slash);
+  checkOrder(layers.filter(isGlobal), "the handler of `use`");
   for (const { handle, route } of layers) {
     if (route === undefined) checkRouter(handle.stack ?? []);
     else checkOrder(route.stack, String(route.path));

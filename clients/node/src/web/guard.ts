@@ -1,7 +1,9 @@
-import { CurfewError, LoginRequired, SettingsError } from "../errors.js";
+import { CurfewError, SettingsError, unauthorized } from "../errors.js";
 import { type PlainResponse, reportProblem } from "../problem.js";
+import type { RequestContext } from "./context.js";
+import { readStepUp, type StepUp } from "./jwt.js";
 import type { RequestSession } from "./session.js";
-import { readStepUp, type StepUp } from "./step-up.js";
+import { activeLoginWarning } from "./state.js";
 
 const LOGIN_PAGE_DELAY_SECONDS = 10;
 
@@ -18,19 +20,13 @@ export type Guard = (session: RequestSession | null | undefined, accept: string 
 export function makeGuard(options: GuardOptions): Guard {
   const stepUp = readStepUp(options, ["loginPage"]);
   const { loginPage } = options;
-  if (loginPage !== undefined && (typeof loginPage !== "string" || loginPage === "")) {
+  if (loginPage !== undefined && (typeof loginPage !== "string" || loginPage === ""))
     throw new SettingsError("loginPage must be a path, such as /login");
-  }
   return (session, accept) => {
     if (session == null)
       throw new SettingsError("the request has no session; add `curfew` to the application before the guard");
-    if (
-      session.userId === null &&
-      !session.isUnavailable &&
-      loginPage !== undefined &&
-      accept?.includes("text/html") === true
-    )
-      return redirectToLogin(session, loginPage);
+    const needsLogin = session.userId === null && !session.isUnavailable;
+    if (needsLogin && loginPage && accept?.includes("text/html")) return redirectToLogin(session.context, loginPage);
     try {
       session.require(stepUp);
       return null;
@@ -46,17 +42,16 @@ export function makeGuard(options: GuardOptions): Guard {
  * look successful. Revoking the session instead would log out a user whose request merely overlapped a step-up
  * or a new login.
  */
-export function redirectToLogin(session: RequestSession, loginPage: string): PlainResponse {
-  if (session.activeLoginWarning !== undefined) return warnBeforeRedirect(loginPage, session.activeLoginWarning);
-  session.ensureBrowserId();
-  return redirect(loginPage);
-}
-
-/** The Next.js router passes the message to an action's caller only with this exact content type. */
-export function warnBeforeRedirect(loginPage: string, message: string): PlainResponse {
-  const { status, headers } = reportProblem(new LoginRequired(message, { code: "session_not_found", status: 401 }));
+export function redirectToLogin({ state, cookies }: RequestContext, loginPage: string): PlainResponse {
+  const warning = activeLoginWarning(state);
+  if (warning === undefined) {
+    cookies.ensureBrowserId();
+    return redirect(loginPage);
+  }
+  const { status, headers } = reportProblem(unauthorized("session_not_found", warning));
   const refresh = `${LOGIN_PAGE_DELAY_SECONDS}; url=${loginPage}`;
-  return { status, headers: { ...headers, refresh, "content-type": "text/plain" }, body: message };
+  // The Next.js router passes the message to an action's caller only with this exact content type.
+  return { status, headers: { ...headers, refresh, "content-type": "text/plain" }, body: warning };
 }
 
 export function redirect(location: string): PlainResponse {

@@ -5,18 +5,23 @@ export interface WebRequest {
   readonly method: string;
   /** Returns a header's value, or `null`. The name must be lowercase. */
   readonly header: (name: string) => string | null;
+  /** The path without the query, if the framework exposes it. */
+  readonly path?: string | undefined;
+  /** The ID that the framework gave the request. */
+  readonly id?: unknown;
+  /** A function, because frameworks parse a proxy's headers to answer it, and most requests don't need it. */
+  readonly connection: () => Connection;
+}
+
+/** The client's connection, as a trusted proxy reports it. */
+export interface Connection {
   /** Whether the client used HTTPS. */
   readonly secure: boolean;
   /** The requested host, including the port. */
   readonly host: string;
-  /** The client's IP address. */
   readonly ip: string | null;
-  /** The path without the query, for `crossSitePaths`. */
-  readonly path?: string | undefined;
   /** A version such as `1.1`, if the framework exposes it. */
   readonly httpVersion?: string | undefined;
-  /** The ID that the framework gave the request. */
-  readonly id?: unknown;
 }
 
 /**
@@ -31,71 +36,64 @@ export interface Forwarded {
   readonly httpVersion?: string | undefined;
   /** The request's ID in your log, which is used if the request has no `X-Request-Id`. */
   readonly requestId?: unknown;
+  /** @internal Returns the other values, if they are too expensive to compute for every request. */
+  readonly readLazily?: () => Forwarded;
 }
 
+const LOOPBACK = /^(?:(?:[^:/]+\.)?localhost|(?:::ffff:)?127(?:\.\d+){3}|\[::1\])(?::\d+)?$|^::1$/i;
+
 /** Adapts a `node:http`, `node:https`, or `node:http2` request. */
-export function fromNode(request: IncomingMessage & { originalUrl?: string }, forwarded: Forwarded = {}): WebRequest {
-  // The requests that test tools inject may have no socket.
-  const socket = request.socket as IncomingMessage["socket"] | undefined;
-  const header = (name: string): string | null => {
-    const value = request.headers[name];
-    return Array.isArray(value) ? value.join(", ") : (value ?? null);
+export function fromNode(request: IncomingMessage, forwarded: Forwarded = {}): WebRequest {
+  const { method = "GET", headers, url = "" } = request;
+  const { originalUrl = url } = request as { originalUrl?: string };
+  const header = (name: string): string | null => headers[name]?.toString() ?? null;
+  const connection = (): Connection => {
+    const { secure, host, ip } = forwarded.readLazily?.() ?? forwarded;
+    // The requests that test tools inject may have no socket.
+    const socket = request.socket as IncomingMessage["socket"] | undefined;
+    return {
+      secure: secure ?? "encrypted" in (socket ?? {}),
+      host: host ?? header("host") ?? header(":authority") ?? "",
+      ip: ip ?? socket?.remoteAddress ?? null,
+      httpVersion: request.httpVersion,
+    };
   };
-  return {
-    method: request.method ?? "GET",
-    header,
-    secure: forwarded.secure ?? "encrypted" in (socket ?? {}),
-    host: forwarded.host ?? header("host") ?? header(":authority") ?? "",
-    ip: forwarded.ip ?? socket?.remoteAddress ?? null,
-    path: (request.originalUrl ?? request.url)?.split("?")[0],
-    httpVersion: request.httpVersion,
-    id: forwarded.requestId,
-  };
+  return { method, header, path: originalUrl.split("?", 1)[0], id: forwarded.requestId, connection };
 }
 
 /** Adapts a Fetch API request. */
-export function fromFetch(request: Request, forwarded: Forwarded = {}): WebRequest {
-  const url = new URL(request.url);
-  return {
-    method: request.method,
-    header: (name) => request.headers.get(name),
-    secure: forwarded.secure ?? url.protocol === "https:",
-    host: forwarded.host ?? request.headers.get("host") ?? url.host,
-    ip: forwarded.ip ?? null,
-    path: url.pathname,
-    httpVersion: forwarded.httpVersion,
-    id: forwarded.requestId,
-  };
+export function fromFetch({ method, headers, url }: Request, forwarded: Forwarded = {}): WebRequest {
+  const { protocol, pathname, host: urlHost } = new URL(url);
+  const { secure = protocol === "https:", host, ip = null, httpVersion, requestId } = forwarded;
+  const connection = (): Connection => ({ secure, host: host ?? headers.get("host") ?? urlHost, ip, httpVersion });
+  return { method, header: (name) => headers.get(name), path: pathname, id: requestId, connection };
 }
 
-/** Avoids `instanceof`, because some frameworks and test runners define their own `Request` class. */
-export function isFetchRequest(request: Pick<IncomingMessage, "headers"> | Request): request is Request {
-  return typeof request.headers.get === "function";
-}
-
-/** Returns the headers by which a node's log refers to this request, or `null` if it has none that are valid. */
+/** Returns the headers by which a node's log refers to this request, or `null` if it has none. */
 export function traceHeaders({ header, id }: WebRequest): Record<string, string> | null {
   const requestId = header("x-request-id") ?? (typeof id === "string" || typeof id === "number" ? String(id) : "");
   if (requestId === "" && header("traceparent") === null) return null;
   const headers = Object.entries({ traceparent: header("traceparent") ?? "", "x-request-id": requestId });
-  const valid = headers.filter(([, value]) => /^[\x21-\x7e]{1,128}$/.test(value));
-  return valid.length === 0 ? null : Object.fromEntries(valid);
+  return Object.fromEntries(headers.filter(([, value]) => /^[\x21-\x7e]{1,128}$/.test(value)));
+}
+
+export function isSafeMethod(method: string): boolean {
+  return /^(?:GET|HEAD|OPTIONS)$/i.test(method);
 }
 
 export function isHandshake({ header }: WebRequest): boolean {
   return header("upgrade")?.toLowerCase() === "websocket";
 }
 
-/** Whether the handler's writes may come from WebSocket messages, which are not part of this request. */
-export function isSocket(request: WebRequest): boolean {
-  return request.method === "GET" && isHandshake(request);
-}
-
 export function isThirdPartyScript({ header }: WebRequest): boolean {
   return header("sec-fetch-site") === "cross-site" && header("sec-fetch-mode") === "cors";
 }
 
+export function isLoopback(host: string): boolean {
+  return LOOPBACK.test(host);
+}
+
 /** Returns an empty string if the URL is invalid. */
 export function hostnameOf(url: string): string {
-  return URL.canParse(url) ? new URL(url).hostname : "";
+  return URL.parse(url)?.hostname ?? "";
 }

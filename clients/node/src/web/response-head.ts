@@ -1,94 +1,59 @@
 /** How the session affects a response's status and headers, in every framework. */
 import { type CurfewError, Unavailable } from "../errors.js";
 import { errorHeaders } from "../problem.js";
-import { type Cookie, serializeCookie } from "./cookies/cookies.js";
-
-/** How long a download or WebSocket may continue after its session ends. Event streams close immediately. */
-export function gracePeriodMs(reason: unknown): number {
-  // A session that no node confirms has already had a grace period.
-  return reason instanceof Unavailable ? 0 : 1000;
-}
+import type { RequestContext } from "./context.js";
+import { serializeCookie } from "./cookies.js";
 
 /** These override `Cache-Control` in CDNs and nginx. */
-const CDN_CACHE_HEADERS = [
-  "cdn-cache-control",
-  "cloudflare-cdn-cache-control",
-  "vercel-cdn-cache-control",
-  "surrogate-control",
-  "x-accel-expires",
-];
+const CDN_HEADERS = ["cdn", "cloudflare-cdn", "vercel-cdn"].map((prefix) => `${prefix}-cache-control`);
+const PROXY_CACHE_HEADERS = [...CDN_HEADERS, "surrogate-control", "x-accel-expires"];
+const CONTENT_HEADERS = ["content-length", "content-encoding", "content-disposition", "content-range"];
 /** Headers to remove when a problem document replaces the body. */
-export const BODY_HEADERS = [
-  "content-length",
-  "content-encoding",
-  "content-disposition",
-  "content-range",
-  "etag",
-  "last-modified",
-];
+export const BODY_HEADERS = [...CONTENT_HEADERS, "etag", "last-modified"];
 
-/** The status and headers that the application set. */
-export interface Head {
-  readonly status: number;
-  readonly header: (name: string) => string | null;
-}
+export type ResponseHeaders = Pick<Headers, "get" | "set" | "append" | "delete">;
 
-export interface HeadChanges {
-  /** A Curfew error that the framework reported as a 500. The error's own status is sent instead. */
-  readonly error: CurfewError | null;
-  /** `null` removes a header. */
-  readonly headers: Readonly<Record<string, string | null>>;
-  /** Additional `Set-Cookie` headers. */
-  readonly cookies: readonly string[];
-}
-
-/** How the handler used the session. */
-interface SessionUsage {
-  readonly cookies: readonly Cookie[];
-  /** Whether the response changes a cookie or contains a token, in which case no cache may store it. */
-  readonly hasCredential: boolean;
-  readonly wasRead: boolean;
-  /** Whether the request had a login or may have session data. */
-  readonly hadUser: boolean;
-  readonly hadLogin: boolean;
-  readonly error: CurfewError | null;
-}
-
-export function headChanges(
-  { status, header }: Head,
-  { cookies, hasCredential, wasRead, hadUser, hadLogin, error }: SessionUsage,
-): HeadChanges {
-  const headers: Record<string, string | null> = {};
-  const cacheControl = header("cache-control");
-  if (wasRead) headers.vary = varyOnCredentials(header("vary"));
+/** Sets the cookies and cache headers. Returns the Curfew error to send if the framework reported it as a 500. */
+export function finalizeHead(context: RequestContext, status: number, headers: ResponseHeaders): CurfewError | null {
+  const { usage, hadLogin, error } = context;
+  const wasRead = usage !== "nothing";
+  const cacheControl = headers.get("cache-control");
+  const cookies = context.finalizeCookies(isPublic(cacheControl, wasRead));
+  const isPersonal = wasRead && (hadLogin || (usage === "data" && context.cookies.browserId !== undefined));
+  if (wasRead) headers.set("vary", varyOnCredentials(headers.get("vary")));
   // A stored page would reappear if the user pressed Back after a logout. Files get `max-age=0` by default.
-  if (hadLogin && [null, "public, max-age=0"].includes(cacheControl) && isHtml(header("content-type")))
-    headers["cache-control"] = "private, no-store";
-  else if (wasRead && hadUser && !/\b(?:s-maxage|no-store)/i.test(cacheControl ?? ""))
-    headers["cache-control"] = asPrivate(cacheControl);
+  if (hadLogin && [null, "public, max-age=0"].includes(cacheControl) && isHtml(headers.get("content-type")))
+    headers.set("cache-control", "private, no-store");
+  else if (isPersonal && !/\b(?:s-maxage|no-store)/i.test(cacheControl ?? ""))
+    headers.set("cache-control", asPrivate(cacheControl));
   if (error !== null && (status === 500 || status === error.status)) {
     for (const [name, value] of Object.entries(errorHeaders(error)))
-      if (name === "cache-control" || header(name) === null) headers[name] = value;
+      if (name === "cache-control" || headers.get(name) === null) headers.set(name, value);
   }
-  if (hasCredential) {
-    headers["cache-control"] = "no-store";
-    for (const name of CDN_CACHE_HEADERS) headers[name] = null;
+  // The framework may have copied a cookie from another response.
+  const copied = headers.get("set-cookie");
+  const isCopied = copied && Object.values(context.application.formats).some((format) => format.isSetBy(copied));
+  if (cookies.length > 0 || isCopied || context.hasIssuedTokens) {
+    headers.set("cache-control", "no-store");
+    for (const name of PROXY_CACHE_HEADERS) headers.delete(name);
   }
-  return {
-    error: status === 500 && error?.status !== 500 ? error : null,
-    headers,
-    cookies: cookies.map(serializeCookie),
-  };
+  for (const cookie of cookies) headers.append("set-cookie", serializeCookie(cookie));
+  return status === 500 && error?.status !== 500 ? error : null;
+}
+
+/** How long a response may continue after its session ends. A session that no node confirms has already had that time. */
+export function gracePeriodMs(reason: unknown, isEventStream = false): number {
+  return isEventStream || reason instanceof Unavailable ? 0 : 1000;
+}
+
+export function isEventStream(headers: ResponseHeaders): boolean {
+  return /^text\/event-stream/i.test(headers.get("content-type") ?? "");
 }
 
 /** Whether a response is meant for shared caches. If the handler read the session, this requires `public` or `s-maxage`. */
-export function isPublic(cacheControl: string | null, wasRead: boolean): boolean {
+function isPublic(cacheControl: string | null, wasRead: boolean): boolean {
   if (cacheControl === null || /no-store|private/i.test(cacheControl)) return false;
   return !wasRead || /public|s-maxage/i.test(cacheControl);
-}
-
-export function isEventStream(contentType: string | null): boolean {
-  return contentType?.toLowerCase().startsWith("text/event-stream") === true;
 }
 
 function isHtml(contentType: string | null): boolean {
@@ -97,8 +62,7 @@ function isHtml(contentType: string | null): boolean {
 
 /** Overrides `public`, because Express and Fastify set it on every static file by default. */
 function asPrivate(cacheControl: string | null): string {
-  const others = splitList(cacheControl).filter((directive) => !/^(?:public|private)$/i.test(directive));
-  return ["private", ...others].join(", ");
+  return ["private", ...splitList(cacheControl).filter((item) => !/^(?:public|private)$/i.test(item))].join(", ");
 }
 
 function splitList(header: string | null): string[] {
@@ -107,10 +71,7 @@ function splitList(header: string | null): string[] {
 
 function varyOnCredentials(vary: string | null): string {
   if (vary === null) return "Cookie, Authorization";
-  const names = splitList(vary);
-  if (names.includes("*")) return "*";
-  const missing = ["Cookie", "Authorization"].filter(
-    (required) => !names.some((name) => name.toLowerCase() === required.toLowerCase()),
-  );
-  return [...names, ...missing].join(", ");
+  const [names, known] = [splitList(vary), splitList(vary.toLowerCase())];
+  const missing = ["Cookie", "Authorization"].filter((name) => !known.includes(name.toLowerCase()));
+  return names.includes("*") ? "*" : [...names, ...missing].join(", ");
 }

@@ -4,7 +4,7 @@ import { existsSync } from "node:fs";
 import { delimiter, join } from "node:path";
 import { after, afterEach, before, beforeEach, describe, test } from "node:test";
 import { type Browser, type BrowserContext, chromium, type Page } from "playwright-core";
-import { readJwt } from "../../src/web/identity/jwt.js";
+import { readJwt } from "../../src/web/jwt.js";
 import { Sessions } from "../../src/web/index.js";
 import { Cluster, waitUntil } from "../support/cluster.js";
 import { listen, type TestServer } from "../web/support/server.js";

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { suite, test } from "node:test";
-import { Client, LoginRequired } from "../../src/index.js";
+import { Client, LoginRequired, Unavailable } from "../../src/index.js";
 import { Cluster, missingBinary } from "../support/cluster.js";
 import { FakeNode, send, type RecordedRequest } from "../support/fake-node.js";
 
@@ -63,6 +63,50 @@ suite("concurrent calls", () => {
     await callTogether([lost, next], DATA);
     assert.equal(new Set(idempotencyKeys(lost)).size, 3);
     assert.deepEqual(idempotencyKeys(next), idempotencyKeys(lost));
+    assert.deepEqual(next.received.map(({ url }) => url).sort(), ["/v1/batch", DATA]);
+  });
+
+  test("sends a data read without an idempotency key, and with the position of the last write", async () => {
+    await using node = await FakeNode.start((request, response) => {
+      send(response, 200, echo(request), { "curfew-position": "7f3ac210.10" });
+    });
+    const client = new Client({ nodes: node.url, apiKey });
+    await client.request({ method: "POST", path: DATA, body: {} });
+    node.received.length = 0;
+    await Promise.all(
+      TOKENS.map((session_token) => client.request({ method: "POST", path: `${DATA}/read`, body: { session_token } })),
+    );
+    client.close();
+    assert.deepEqual(idempotencyKeys(node), [undefined, undefined, undefined]);
+    assert.deepEqual(new Set(node.received.map(({ headers }) => headers["curfew-position"])), new Set(["7f3ac210.10"]));
+  });
+
+  test("repeats only the call that failed within a batch", async () => {
+    await using node = await FakeNode.start((request, response) => {
+      const result = echo(request) as { responses?: object[] };
+      result.responses?.splice(0, 1, { status: 503, headers: {}, body: { code: "no_leader" } });
+      send(response, 200, result);
+    });
+    await callTogether([node], DATA);
+    const keys = idempotencyKeys(node);
+    assert.deepEqual([keys.length, new Set(keys).size], [4, 3]);
+  });
+
+  test("gives each caller its own error if no node responds to the batch", async () => {
+    await using node = await FakeNode.start((_, response) => {
+      send(response, 503, { code: "no_leader" }, { "retry-after": "60" });
+    });
+    const client = new Client({ nodes: node.url, apiKey });
+    const calls = TOKENS.map((session_token) =>
+      client.authenticate({ session_token }).catch((error: unknown) => error),
+    );
+    const errors = new Set(await Promise.all(calls));
+    client.close();
+    assert.deepEqual(
+      [...errors].map((error) => error instanceof Unavailable && error.retryAfter),
+      [60, 60, 60],
+    );
+    assert.equal(node.received.length, 2);
   });
 
   test("gives each caller its own session or error", { skip: missingBinary }, async (context) => {

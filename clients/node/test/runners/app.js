@@ -1,4 +1,4 @@
-// The application that the example test in README.md imports.
+// The application that the example test in docs/use/node.md imports.
 import { curfew, requireLogin } from "curfew/express";
 import express from "express";
 

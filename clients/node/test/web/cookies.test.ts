@@ -1,32 +1,25 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { cookieValues, serializeCookie } from "../../src/web/cookies/cookies.js";
-import { CrossSitePolicy } from "../../src/web/cookies/cross-site.js";
-import { JwtCache } from "../../src/web/identity/jwt-cache.js";
-import type { WebRequest } from "../../src/web/request.js";
-import { SessionCookie } from "../../src/web/cookies/session-cookie.js";
+import { GenerationalCache } from "../../src/verifier/tokens/cache.js";
+import { CookieFormat, cookieValues, serializeCookie } from "../../src/web/cookies.js";
+import { CrossSitePolicy } from "../../src/web/cross-site.js";
+import type { Connection, WebRequest } from "../../src/web/request.js";
+import { SessionCache } from "../../src/web/session-cache.js";
 import type { WebSettings } from "../../src/web/sessions.js";
 
 const TOKEN = `cft_${"a".repeat(43)}`;
-const SESSION = {
-  attributes: {},
-  last_seen_at: "2026-01-01T10:00:00.000Z",
-  expires_at: "2026-01-01T11:00:00.000Z",
-} as Parameters<SessionCookie["create"]>[2];
 
-function cookieOf(settings: WebSettings): SessionCookie {
-  return new SessionCookie(settings, new CrossSitePolicy(settings));
+function cookieOf(settings: WebSettings): CookieFormat {
+  return new CookieFormat(settings, new CrossSitePolicy(settings));
 }
 
-function request(headers: Record<string, string> = {}, overrides: Partial<WebRequest> = {}): WebRequest {
-  return {
-    method: "GET",
-    secure: true,
-    host: "shop.example",
-    ip: null,
-    header: (name) => headers[name] ?? null,
-    ...overrides,
-  };
+function request(
+  headers: Record<string, string> = {},
+  overrides: Partial<Connection> = {},
+  method = "GET",
+): WebRequest {
+  const connection = { secure: true, host: "shop.example", ip: null, ...overrides };
+  return { method, header: (name) => headers[name] ?? null, connection: () => connection };
 }
 
 test("parses quoted, empty, and repeated cookies", () => {
@@ -44,14 +37,14 @@ test("ignores values that don't look like session tokens", () => {
   const found = cookie.find(
     request({ cookie: `__Host-session=s%3Aabc.def; session=${TOKEN}; __Host-session="${TOKEN}"` }),
   );
-  assert.deepEqual(found, [{ name: "__Host-session", token: TOKEN }]);
+  assert.deepEqual(found, [{ name: "__Host-session", value: TOKEN }]);
   const many = Array.from({ length: 100 }, () => `__Host-session=${TOKEN}`).join("; ");
   assert.ok(cookie.find(request({ cookie: many })).length <= 4);
 });
 
 test("the cookie is Secure except over plain HTTP on localhost", () => {
   const cookieHeader = (settings: WebSettings, webRequest: WebRequest): string =>
-    serializeCookie(cookieOf(settings).create(webRequest, TOKEN, SESSION));
+    serializeCookie(cookieOf(settings).create(webRequest, TOKEN, 3600));
   const attributes = `${TOKEN}; Path=/; Max-Age=3600; HttpOnly`;
   assert.equal(cookieHeader({}, request()), `__Host-session=${attributes}; Secure; SameSite=Lax`);
   for (const host of ["localhost:3000", "127.0.0.1", "shop.localhost:80", "[::1]:3000"]) {
@@ -98,6 +91,7 @@ test("invalid cookie settings are rejected", () => {
     ...cookieSettings,
     ...origins,
     { sameSite: "Lax" },
+    { partitioned: true, sameSite: "lax", secure: false },
     { sameSite: "none", secure: false },
     { crossSitePaths: ["callback"] },
   ]) {
@@ -107,8 +101,8 @@ test("invalid cookie settings are rejected", () => {
 
 test("cross-site requests are detected", () => {
   const trusted = new CrossSitePolicy({ trustedOrigins: ["https://admin.example/", "capacitor://localhost"] });
-  const post = (headers: Record<string, string>, overrides: Partial<WebRequest> = {}): boolean =>
-    trusted.isForged(request(headers, { method: "POST", ...overrides }));
+  const post = (headers: Record<string, string>, overrides: Partial<Connection> = {}): boolean =>
+    trusted.isForged(request(headers, overrides, "POST"));
   assert.equal(post({ "sec-fetch-site": "same-origin" }), false);
   assert.equal(post({ "sec-fetch-site": "none" }), false);
   assert.equal(post({ "sec-fetch-site": "same-site" }), true);
@@ -131,29 +125,29 @@ test("cross-site requests are detected", () => {
   assert.equal(trusted.isForged(request({ upgrade: "WebSocket", origin: "https://evil.example" })), true);
 });
 
-test("the JWT cache is bounded and keeps recently used entries", () => {
-  const cache = new JwtCache(10_000);
-  cache.set("used", "x".repeat(800));
-  for (let index = 0; index < 1000; index += 1) {
-    cache.set(String(index), "x".repeat(800));
-    assert.ok(cache.get("used") !== undefined);
-    assert.ok(cache.bytes <= 10_000);
+test("the JWT cache is bounded by size and keeps recently used entries", () => {
+  const { jwts } = new SessionCache();
+  const [jwt, keys] = ["x".repeat(1024 * 1024), Array.from({ length: 1000 }, (_, index) => String(index))];
+  jwts.set("used", jwt);
+  for (const key of keys) {
+    jwts.set(key, jwt);
+    assert.ok(jwts.get("used") !== undefined);
   }
-  assert.equal(cache.get("0"), undefined);
-  cache.set("huge", "x".repeat(20_000));
-  assert.equal(cache.bytes, 0);
+  assert.ok(keys.slice(0, -64).every((key) => jwts.get(key) === undefined));
+  jwts.delete("used");
+  assert.equal(jwts.get("used"), undefined);
 });
 
-test("a lookup doesn't reorder the JWT cache, and a new entry displaces the oldest used one", (t) => {
-  const cache = new JwtCache(3000);
-  for (const key of ["a", "b", "c"]) cache.set(key, "x".repeat(800));
+test("a lookup doesn't reorder a cache, and new entries displace the oldest ones", (t) => {
+  const cache = new GenerationalCache<string>(3);
+  for (const key of ["a", "b", "c"]) cache.set(key, key);
   const remove = t.mock.method(Map.prototype, "delete");
   for (const key of ["a", "b", "c"]) cache.get(key);
   remove.mock.restore();
   assert.equal(remove.mock.callCount(), 0);
-  cache.set("d", "x".repeat(800));
+  for (const key of ["d", "e", "f", "g"]) cache.set(key, key);
   assert.deepEqual(
-    ["a", "b", "c", "d"].filter((key) => cache.get(key) !== undefined),
-    ["b", "c", "d"],
+    ["a", "f", "g"].filter((key) => cache.get(key) !== undefined),
+    ["f", "g"],
   );
 });

@@ -48,7 +48,7 @@ test("mistakes that would lose a value throw", async () => {
 
 test("no session is created after the response has started", async () => {
   const session = await open();
-  session.finalizeCookies();
+  session.context.finalizeCookies();
   await assert.rejects(session.data.set("cart", []), { code: "response_begun" });
 });
 
@@ -73,7 +73,7 @@ test("data passes neither into nor out of an impersonation", async () => {
 test("a long-lived connection sees later changes", async () => {
   const { headers } = cluster.login("ada");
   const connection = await open(headers);
-  connection.mayStayOpen();
+  connection.context.isLongLived = true;
   assert.equal(await connection.data.get("cart"), undefined);
   await (await open(headers)).data.set("cart", ["tea"]);
   assert.deepEqual(await connection.data.get("cart"), ["tea"]);

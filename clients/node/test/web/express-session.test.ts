@@ -1,9 +1,10 @@
 /** express-session is the specification of `req.session`. Every scenario runs on it, and then on Curfew with a real node. */
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { after, before, describe, test } from "node:test";
 import { SettingsError } from "../../src/errors.js";
 import { curfew, type ExpressSettings } from "../../src/express.js";
-import { Cluster, missingBinary } from "../support/cluster.js";
+import { Cluster, missingBinary, waitUntil } from "../support/cluster.js";
 import {
   call,
   type Handler,
@@ -68,6 +69,34 @@ const whileWaiting =
     }
     return found;
   };
+
+const disconnect: Handler = (request, response) => {
+  request.socket.destroy();
+  return once(response, "close");
+};
+
+/** Each change, and the values that it leaves. */
+const CHANGES: Record<string, [Handler, object]> = {
+  "an assignment": [({ session }) => (session.step = 2), { ...ADA, step: 2 }],
+  "a nested change": [({ session }) => (session.cart as string[]).pop(), { ...ADA, cart: [] }],
+  destroy: [({ session }) => session.destroy(), {}],
+  regenerate: [regenerate, {}],
+};
+
+/** Each way in which a request can go wrong, and the status that its client gets. */
+const FAILURES: Record<string, [Handler, number | null]> = {
+  "an exception": [() => Promise.reject(new Error("failed")), 500],
+  "an error status": [(_, response) => response.sendStatus(404), 404],
+  "an exception after the response": [
+    (_, response) => {
+      response.sendStatus(201);
+      throw new Error("failed");
+    },
+    null,
+  ],
+  "a second response": [(_, response) => response.status(401).json(1).status(200).json(2), null],
+  "an aborted request": [disconnect, null],
+};
 
 const SCENARIOS: Record<string, Scenario> = {
   "values are stored as JSON": {
@@ -251,6 +280,46 @@ const SCENARIOS: Record<string, Scenario> = {
     result: { user: "bob", cart: ["tea"], needsCode: true, tries: 0, mfa: { pending: true } },
     stricter: { user: "bob", needsCode: true, tries: 0, mfa: { pending: true } },
   },
+  ...Object.fromEntries(
+    [{ needsCode: true }, { isVerified: false }, { mfa: { isPending: true } }].map((flag): [string, Scenario] => [
+      `a second user's login follows the flag ${JSON.stringify(flag)}`,
+      {
+        run: async (visitor) => {
+          await visitor.store({ user: "ada" });
+          await visitor.store(flag);
+          const logIn = async (): Promise<unknown> => [
+            (await visitor.store({ user: "bob" })).status,
+            await visitor.values(),
+          ];
+          return [await logIn(), await logIn()];
+        },
+        result: Array<unknown>(2).fill([200, { user: "bob", ...flag }]),
+        stricter: [
+          [409, {}],
+          [200, { user: "bob" }],
+        ],
+      },
+    ]),
+  ),
+  "a second user's login deletes the first one's flag": {
+    run: async (visitor) => {
+      await visitor.store({ user: "ada", isAdmin: true });
+      await visitor.run(({ session }) => {
+        session.user = "bob";
+        delete session.isAdmin;
+      });
+      return visitor.values();
+    },
+    result: { user: "bob" },
+  },
+  "a change of user keeps the lifetime": {
+    options: { cookie: { maxAge: HOUR } },
+    run: async (visitor) => {
+      await visitor.run(({ session }) => void (Object.assign(session, ADA).cookie.maxAge = 10 * MINUTE));
+      return [(await visitor.store({ user: "bob" })).cookie?.minutes, await visitor.run(lifetime)];
+    },
+    result: [10, [10, 10]],
+  },
   "a cookie from before a login": {
     run: async (visitor) => {
       await visitor.store({ cart: ["tea"] });
@@ -411,6 +480,71 @@ const SCENARIOS: Record<string, Scenario> = {
     ),
   ),
 
+  ...Object.fromEntries(
+    Object.entries(FAILURES).flatMap(([failure, [fail, status]]) =>
+      Object.entries(CHANGES).map(([change, [handler, values]]): [string, Scenario] => [
+        `${change} is followed by ${failure}`,
+        {
+          run: async (visitor) => {
+            await visitor.store(ADA);
+            const reply = await visitor
+              .send(async (request, response) => {
+                await handler(request, response);
+                await fail(request, response);
+              })
+              // Express may close the connection before or after the response, so there is no status to compare.
+              .catch(() => null);
+            const expected = JSON.stringify(values, Object.keys(values).sort());
+            await waitUntil("the change is saved", async () => {
+              const found = (await visitor.values()) as object;
+              return JSON.stringify(found, Object.keys(found).sort()) === expected;
+            });
+            return status === null ? null : reply?.status;
+          },
+          result: status,
+        },
+      ]),
+    ),
+  ),
+  "an error page reads and changes the session": {
+    run: async (visitor) => {
+      await visitor.store(ADA);
+      const { status, value } = await visitor.send(({ session }) => {
+        session.step = 2;
+        const page: Handler = (request, response) => {
+          request.session.flash = "Sorry";
+          response.status(500).json([request.session.user, request.session.step]);
+        };
+        throw Object.assign(new Error("failed"), { page });
+      });
+      return [status, value, await visitor.values()];
+    },
+    result: [500, ["ada", 2], { ...ADA, step: 2, flash: "Sorry" }],
+  },
+  "an exception follows a login": {
+    run: async (visitor) => {
+      const { status } = await visitor.send(({ session }) => {
+        Object.assign(session, { user: "ada", needsCode: true });
+        throw new Error("failed");
+      });
+      return [status, await visitor.values()];
+    },
+    result: [500, { user: "ada", needsCode: true }],
+  },
+  "an aborted request that never responds saves nothing": {
+    run: async (visitor) => {
+      await visitor.store(ADA);
+      const abort: Handler = async (request, response) => {
+        request.session.step = 2;
+        await disconnect(request, response);
+        await new Promise(() => undefined);
+      };
+      await assert.rejects(visitor.send(abort));
+      return visitor.values();
+    },
+    result: ADA,
+  },
+
   "the ID is stable, and equals req.sessionID": {
     run: async (visitor) => {
       const first = await visitor.run((request) => (request.session.ids = [request.session.id, request.sessionID]));
@@ -467,6 +601,7 @@ const SCENARIOS: Record<string, Scenario> = {
         [{ cookie: { sameSite: "none", secure: true } }, "samesite", "None"],
         [{ cookie: { sameSite: false } }, "samesite", null, "Lax"],
         [{ cookie: { httpOnly: true, path: "/", partitioned: false } }, "path", "/"],
+        [{ cookie: { partitioned: true, secure: true, sameSite: "none" } }, "partitioned", ""],
         [{ cookie: { maxAge: 14 * 24 * HOUR } }, "minutes", 14 * 24 * 60],
         [{ cookie: { maxAge: 365 * 24 * HOUR } }, "minutes", 365 * 24 * 60, 30 * 24 * 60],
         [{ cookie: { maxAge: null } }, "minutes", null],
@@ -564,6 +699,16 @@ const SCENARIOS: Record<string, Scenario> = {
     },
     result: [{ passport: { user: "ada" } }, null, null],
   },
+  "Passport's keepSessionInfo follows another user": {
+    userKey: PASSPORT,
+    run: async (visitor) => {
+      await visitor.store({ passport: { user: "bob" }, cart: 1 });
+      await visitor.run((request) => logIn(request, true));
+      return visitor.values();
+    },
+    result: { cart: 1, passport: { user: "ada" } },
+    stricter: { passport: { user: "ada" } },
+  },
   "Passport's keepSessionInfo keeps a visitor's values and lifetime": {
     userKey: PASSPORT,
     run: async (visitor) => {
@@ -615,14 +760,7 @@ test("the options that Curfew can't honor fail at startup, by name", () => {
     unset: "keep",
     cookie: () => ({}),
   };
-  const attributes = {
-    httpOnly: false,
-    path: "/shop",
-    partitioned: true,
-    priority: "high",
-    sameSite: "auto",
-    maxAge: 0,
-  };
+  const attributes = { httpOnly: false, path: "/shop", priority: "high", sameSite: "auto", maxAge: 0 };
   for (const [name, settings] of [
     ...Object.entries(options).map(([key, value]) => [key, { [key]: value }] as const),
     ...Object.entries(attributes).map(([key, value]) => [key, { cookie: { [key]: value } }] as const),

@@ -108,7 +108,7 @@ test("a callback that waited for a request's connection isn't part of it", { ski
     const passwordChange = await sessions.open(request());
     const callback = async (): Promise<void> => {
       await cluster.client.revoke({ user_id: "ada" });
-      passwordChange.finalizeCookies();
+      passwordChange.context.finalizeCookies();
     };
     await sessions.fetch(request(), async (session) => {
       const response = callback();

@@ -8,7 +8,7 @@ import fastify from "fastify";
 import Koa from "koa";
 import { type ExpressSettings } from "../../src/express.js";
 import { curfew as fastifyCurfew } from "../../src/fastify.js";
-import { type AuthenticateRequest, Client, type CurfewError, type Session } from "../../src/index.js";
+import { type ApiRequest, Client, type CurfewError, type Session } from "../../src/index.js";
 import { Sessions } from "../../src/web/index.js";
 import { Cluster, missingBinary } from "../support/cluster.js";
 import { listen } from "./support/server.js";
@@ -41,10 +41,10 @@ describe("logins", { skip: missingBinary }, () => {
   test("a request has no user if the read of its data finds the session revoked", async (t) => {
     const [visitor, user] = [await open(t), randomUUID()];
     await visitor.run(logIn(user));
-    const authenticate = cluster.client.authenticate.bind(cluster.client);
-    t.mock.method(Client.prototype, "authenticate", async (request: AuthenticateRequest) => {
-      if (request.with_data === true) await cluster.revoke({ user_id: user });
-      return authenticate(request);
+    const request = cluster.client.request.bind(cluster.client);
+    t.mock.method(Client.prototype, "request", async (call: ApiRequest) => {
+      if (call.path === "/v1/sessions/data/read") await cluster.revoke({ user_id: user });
+      return request(call);
     });
     assert.deepEqual(await visitor.run(identity), [null, false]);
   });
@@ -142,6 +142,147 @@ describe("logins", { skip: missingBinary }, () => {
       isNew: true,
       mfa: { code: { pending: true } },
     });
+  });
+
+  test("a login and its values are one write, on every path", async (t) => {
+    const [writes, starts] = [
+      t.mock.method(Client.prototype, "request").mock,
+      t.mock.method(Client.prototype, "start").mock,
+    ];
+    const restrict: Handler = ({ session }) => void (session.needsCode = true);
+    const assign: Handler = ({ session }) =>
+      void Object.assign(session, { passport: { user: "ada" }, needsCode: true });
+    const explicit: Handler = ({ curfew }) => curfew.login("ada");
+    const remember: Handler = ({ session }) => void (session.cookie.maxAge = 3_600_000);
+    for (const [steps, loginCount, kept] of [
+      [[assign], 1, 1],
+      [[assign, remember], 1, 1],
+      [[({ curfew }) => curfew.data.set("needsCode", true), explicit], 1, 1],
+      [[logIn("ada"), restrict], 2, undefined],
+      [[logIn("ada"), restrict, remember], 2, undefined],
+      [[explicit, assign], 2, 1],
+      [[explicit, ({ curfew }) => curfew.data.set("needsCode", true)], 2, 1],
+      [
+        [explicit, ({ curfew: { data } }) => Promise.all([data.set("a", 1), data.update("needsCode", () => true)])],
+        3,
+        1,
+      ],
+    ] as [Handler[], number, unknown][]) {
+      const visitor = await open(t);
+      await visitor.store({ cart: 1 });
+      for (const mock of [writes, starts]) mock.resetCalls();
+      const { status } = await visitor.send(async (request, response) => {
+        for (const step of steps) await step(request, response);
+      });
+      const laterWrites = writes.calls.filter(
+        ({ arguments: [{ path, body }] }) => path === "/v1/sessions/data" && JSON.stringify(body).includes("cft_"),
+      );
+      const { needsCode, cart } = (await visitor.values()) as Record<string, unknown>;
+      assert.deepEqual(
+        [status, starts.callCount(), laterWrites.length, needsCode, cart],
+        [200, loginCount, 0, true, kept],
+        steps.join(),
+      );
+      assert.deepEqual(await visitor.run(identity), ["ada", true]);
+    }
+  });
+
+  test("a login isn't repeated to store only its cookie's lifetime", async (t) => {
+    const visitor = await open(t, { session: true, cookie: { maxAge: 3_600_000 } });
+    const starts = t.mock.method(Client.prototype, "start").mock;
+    await visitor.run(({ curfew }) => curfew.login("ada"));
+    assert.equal(starts.callCount(), 1);
+  });
+
+  test("a login isn't repeated after the handler has seen or changed its session", async (t) => {
+    for (const use of [
+      ({ curfew }) => curfew.sessionToken,
+      ({ curfew }) => curfew.jwt,
+      ({ sessionID }) => sessionID,
+      ({ curfew }) => curfew.addFactor("otp"),
+      ({ curfew }) => cluster.client.changeClaims(curfew.userId ?? "", { role: "admin" }),
+    ] as Handler[]) {
+      const [visitor, user] = [await open(t), randomUUID()];
+      await visitor.run(async (request, response) => {
+        await request.curfew.login(user);
+        await use(request, response);
+        await request.curfew.data.set("count", 1);
+      });
+      const all = [];
+      for await (const { status } of cluster.client.list(user, { status: "all" })) all.push(status);
+      assert.deepEqual([all, await visitor.values()], [["active"], { count: 1 }], String(use));
+    }
+  });
+
+  test("a write that overlaps a step-up gets 409, and the user stays logged in", async (t) => {
+    for (const write of [
+      ({ session }) => void (session.cart = 1),
+      ({ curfew }) => curfew.data.set("count", 1),
+      ({ curfew }) => curfew.data.update("count", () => 1),
+    ] as Handler[]) {
+      const visitor = await open(t);
+      await visitor.run(logIn("ada"));
+      const earlier = visitor.thief();
+      const during = await visitor.send(async (request, response) => {
+        await visitor.run(({ curfew }) => curfew.addFactor("otp"));
+        return write(request, response);
+      });
+      // This request left the browser before the new cookie arrived.
+      const late = await earlier.send(write);
+      assert.deepEqual([during.status, during.cookie, late.status, late.cookie], [409, null, 409, null]);
+      assert.deepEqual([await visitor.run(identity), (await visitor.send(write)).status], [["ada", true], 200]);
+    }
+  });
+
+  test("an impersonation's cookie has the lifetime of the staff member's", async (t) => {
+    const impersonate: Handler = ({ curfew }) => curfew.login("ada", { actor: { reason: "ticket 4711" } });
+    for (const remember of [true, false]) {
+      const visitor = await open(t, { remember: !remember });
+      await visitor.run(({ curfew }) => curfew.login("staff", { remember }));
+      assert.equal((await visitor.send(impersonate)).cookie?.minutes !== undefined, remember);
+    }
+    for (const [maxAge, minutes] of [
+      [null, undefined],
+      [600_000, 10],
+    ] as const) {
+      const visitor = await open(t, { session: true, cookie: { maxAge: 1_800_000 } });
+      await visitor.run(async (request, response) => {
+        await logIn("staff")(request, response);
+        request.session.cookie.maxAge = maxAge;
+      });
+      assert.equal((await visitor.send(impersonate)).cookie?.minutes, minutes);
+      assert.equal(await visitor.run(({ session }) => session.cookie.originalMaxAge), maxAge);
+    }
+  });
+
+  test("partitioned cookies work in another site's frame, which still can't forge a request", async (t) => {
+    const visitor = await open(t, { partitioned: true });
+    const user: Handler = ({ curfew }) => curfew.userId;
+    const login = await visitor.send(({ curfew }) => curfew.login("ada"));
+    const embedded = async (method: string, destination: string, mode = "navigate"): Promise<unknown> => {
+      const cookie = login.headers
+        .getSetCookie()
+        .map((line) => line.split(";")[0])
+        .join("; ");
+      const headers = { cookie, "sec-fetch-site": "cross-site", "sec-fetch-mode": mode, "sec-fetch-dest": destination };
+      const response = await sessions.fetch(new Request("https://shop.example", { method, headers }), ({ userId }) =>
+        Response.json(userId),
+      );
+      return response.ok ? response.json() : response.status;
+    };
+    const sessions = new Sessions({ ...cluster.settings, partitioned: true });
+    t.after(() => {
+      sessions.close();
+    });
+    assert.deepEqual(
+      [await embedded("GET", "iframe"), await embedded("GET", "script", "no-cors"), await embedded("POST", "iframe")],
+      ["ada", null, 403],
+    );
+    const rotation = await visitor.send(({ curfew }) => curfew.login("ada", { rotation: "cookie" }));
+    const logout = await visitor.send(({ curfew }) => curfew.logout());
+    const lines = [login, rotation, logout].flatMap(({ headers }) => headers.getSetCookie());
+    assert.deepEqual([lines.length, await visitor.run(user)], [6, null]);
+    for (const line of lines) assert.match(line, /; Secure; SameSite=None; Partitioned$/);
   });
 
   test("Curfew's logout empties the object", async (t) => {

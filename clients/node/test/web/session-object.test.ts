@@ -5,6 +5,7 @@ import { once } from "node:events";
 import { createRequire } from "node:module";
 import type { AddressInfo } from "node:net";
 import { test, type TestContext } from "node:test";
+import { inspect } from "node:util";
 import { setFlagsFromString } from "node:v8";
 import { runInThisContext } from "node:vm";
 import type express from "express";
@@ -192,6 +193,29 @@ test("a save encodes only the keys that the handler used", async (t) => {
   assert.ok(
     !stringify.mock.calls.some(({ arguments: [value] }) => (value as { text?: string } | null)?.text === "untouched"),
   );
+});
+
+test("a request decodes only the keys that its handler uses", async (t) => {
+  cluster.reset();
+  const visitor = await Visitor.of(t, [curfew({ session: true, userKey: "user" })]);
+  const values = { user: "ada", count: 1, large: { text: "untouched" } };
+  await visitor.store(values);
+  const parse = t.mock.method(JSON, "parse");
+  assert.equal(await visitor.run(({ session }) => ++(session.count as number)), 2);
+  assert.ok(!parse.mock.calls.some(({ arguments: [text] }) => text === JSON.stringify(values.large)));
+  assert.match(String(await visitor.run(({ session }) => inspect(session))), /text: 'untouched'/);
+});
+
+test("a request that reads only its user doesn't ask Express about proxies", async (t) => {
+  const seen: string[] = [];
+  const spy: express.RequestHandler = (request, _, next) => {
+    for (const name of ["ip", "secure"]) Object.defineProperty(request, name, { get: () => void seen.push(name) });
+    next();
+  };
+  const visitor = await Visitor.of(t, [spy, curfew()]);
+  await visitor.run((request) => request.curfew.login("ada"));
+  assert.ok(seen.splice(0).includes("ip"));
+  assert.deepEqual([await visitor.run((request) => request.curfew.userId), seen], ["ada", []]);
 });
 
 test("an assigned value is encoded only once", async (t) => {

@@ -4,7 +4,7 @@ import { after, before, describe, test } from "node:test";
 import express from "express";
 import { curfew, requireLogin } from "../../src/express.js";
 import { Client } from "../../src/index.js";
-import { readJwt } from "../../src/web/identity/jwt.js";
+import { readJwt } from "../../src/web/jwt.js";
 import { type RequestSession, Sessions } from "../../src/web/index.js";
 import { Cluster, missingBinary, waitUntil } from "../support/cluster.js";
 import { Browser } from "./support/browser.js";
@@ -162,8 +162,7 @@ describe("web sessions", { skip: missingBinary, timeout: 60_000 }, () => {
     const billing = new Sessions({ nodes: cluster.urls, apiKey: cluster.apiKey, audience: "billing" });
     try {
       await billing.verifier.ready();
-      const request = { method: "POST", header: () => null, secure: true, host: "billing.example", ip: null };
-      const session = await billing.openWebRequest(request);
+      const session = await billing.open(new Request("https://billing.example", { method: "POST" }));
       await session.login("ada");
       assert.equal(billing.verifier.verify(session.jwt ?? "").userId, "ada");
       const elsewhere = await new Browser(shop.url).get("/account", {
@@ -185,13 +184,7 @@ describe("web sessions", { skip: missingBinary, timeout: 60_000 }, () => {
     const { key } = (await added.json()) as { key: string };
     const forum = new Sessions({ nodes: cluster.urls, apiKey: key });
     try {
-      const session = await forum.openWebRequest({
-        method: "POST",
-        header: () => null,
-        secure: true,
-        host: "forum.example",
-        ip: null,
-      });
+      const session = await forum.open(new Request("https://forum.example", { method: "POST" }));
       await assert.rejects(session.login("ada"), (error: Error) =>
         String(error.cause).endsWith("set CURFEW_AUDIENCE to forum"),
       );

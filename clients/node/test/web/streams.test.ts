@@ -7,7 +7,7 @@ import express from "express";
 import { WebSocket, WebSocketServer } from "ws";
 import { curfew, requireLogin } from "../../src/express.js";
 import type { CurfewError, StartRequest } from "../../src/index.js";
-import { InFlightRequests } from "../../src/web/identity/in-flight.js";
+import { InFlightRequests } from "../../src/web/watch.js";
 import { Sessions, type WebSettings } from "../../src/web/index.js";
 import { Cluster, missingBinary, waitUntil } from "../support/cluster.js";
 import { Browser } from "./support/browser.js";

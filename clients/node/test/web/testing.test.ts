@@ -355,7 +355,7 @@ test("only another request's revocation after the credential check supersedes ke
 
   const session = await open();
   await revokeOthers(session);
-  await logOutOthers(session, () => session.run(revokeOthers));
+  await logOutOthers(session, () => session.context.run(() => revokeOthers(session)));
   await assert.rejects(session.login("ada"), { code: "request_superseded" });
 
   const revokeUser = () => client.revoke({ user_id: "ada" });

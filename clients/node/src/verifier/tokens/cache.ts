@@ -1,11 +1,18 @@
-/** Caches verified JWTs to avoid repeated signature checks. */
-
-const GENERATION_CAPACITY = 10_000;
-
-/** Approximates an LRU cache with two generations. When the young one fills up, the old one is evicted. */
+/**
+ * Approximates an LRU cache with two generations. When the young one fills up, the old one is evicted. A lookup deletes
+ * nothing, because a large `Map` becomes slow if the same key is deleted and inserted repeatedly.
+ */
 export class GenerationalCache<Value> {
+  readonly #generationSize: number;
+  readonly #sizeOf: (value: Value) => number;
   #young = new Map<string, Value>();
+  #youngSize = 0;
   #old = new Map<string, Value>();
+
+  constructor(generationSize = 10_000, sizeOf: (value: Value) => number = () => 1) {
+    this.#generationSize = generationSize;
+    this.#sizeOf = sizeOf;
+  }
 
   get(key: string): Value | undefined {
     const young = this.#young.get(key);
@@ -16,15 +23,22 @@ export class GenerationalCache<Value> {
   }
 
   set(key: string, value: Value): void {
-    if (this.#young.size >= GENERATION_CAPACITY) {
-      this.#old = this.#young;
-      this.#young = new Map();
-    }
+    this.delete(key);
+    if (this.#youngSize >= this.#generationSize)
+      [this.#old, this.#young, this.#youngSize] = [this.#young, new Map<string, Value>(), 0];
     this.#young.set(key, value);
+    this.#youngSize += this.#sizeOf(value);
+  }
+
+  delete(key: string): void {
+    const young = this.#young.get(key);
+    if (young !== undefined && this.#young.delete(key)) this.#youngSize -= this.#sizeOf(young);
+    this.#old.delete(key);
   }
 
   clear(): void {
     this.#young.clear();
+    this.#youngSize = 0;
     this.#old.clear();
   }
 }

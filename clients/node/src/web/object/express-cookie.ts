@@ -1,8 +1,13 @@
 import { SettingsError } from "../../errors.js";
-import type { CookieSettings } from "../cookies/session-cookie.js";
-import type { CrossSiteSettings } from "../cookies/cross-site.js";
+import type { CookieSettings } from "../cookies.js";
+import type { CrossSiteSettings } from "../cross-site.js";
 
-export type CookieAttributes = Pick<CookieSettings & CrossSiteSettings, "secure" | "domain" | "sameSite">;
+export type CookieAttributes = Pick<
+  CookieSettings & CrossSiteSettings,
+  "secure" | "domain" | "sameSite" | "partitioned"
+>;
+
+const DEFAULTS: Readonly<Record<string, unknown>> = { secure: true, sameSite: "lax" };
 
 /** The type of `req.session.cookie`. Only its lifetime can differ between sessions. */
 export class ExpressCookie {
@@ -13,24 +18,16 @@ export class ExpressCookie {
   declare readonly secure: boolean | undefined;
   declare readonly domain: string | undefined;
   declare readonly sameSite: CookieAttributes["sameSite"];
+  declare readonly partitioned: boolean | undefined;
   #expiresMs: number | null;
 
   /** @internal */
-  constructor({ secure, domain, sameSite }: CookieAttributes, lifetimeMs: number | null, expiresMs?: number | null) {
+  constructor(attributes: CookieAttributes, lifetimeMs: number | null, expiresMs?: number | null) {
     this.originalMaxAge = lifetimeMs;
-    this.#expiresMs = expiresMs ?? (lifetimeMs === null ? null : Date.now() + lifetimeMs);
-    const unsupported = { partitioned: undefined, priority: undefined };
-    for (const [name, value] of Object.entries({
-      path: "/",
-      httpOnly: true,
-      secure,
-      domain,
-      sameSite,
-      ...unsupported,
-    })) {
+    this.#expiresMs = expiresMs ?? expiryOf(lifetimeMs);
+    for (const [name, value] of Object.entries({ path: "/", httpOnly: true, priority: undefined, ...attributes })) {
       const set = (assigned: unknown): void => {
-        const inEffect = value ?? ({ secure: true, sameSite: "lax" } as Record<string, unknown>)[name];
-        if (assigned !== value && assigned !== inEffect)
+        if (assigned !== value && assigned !== (value ?? DEFAULTS[name]))
           throw new SettingsError(`req.session.cookie.${name} can't differ between sessions; pass it to curfew()`);
       };
       Object.defineProperty(this, name, { get: () => value, set, enumerable: true });
@@ -42,9 +39,11 @@ export class ExpressCookie {
     return this.#expiresMs === null ? null : this.#expiresMs - Date.now();
   }
 
-  set maxAge(value: number | false | null | undefined) {
-    this.originalMaxAge = toLifetimeMs(value);
-    this.#expiresMs = this.originalMaxAge === null ? null : Date.now() + this.originalMaxAge;
+  set maxAge(value: Date | number | false | null | undefined) {
+    const ms = value instanceof Date ? value.getTime() - Date.now() : value === false ? null : (value ?? null);
+    if (ms !== null && !Number.isFinite(ms)) throw new TypeError("the cookie's maxAge must be a number or a Date");
+    this.originalMaxAge = ms;
+    this.#expiresMs = value instanceof Date ? value.getTime() : expiryOf(ms);
   }
 
   get expires(): Date | null {
@@ -53,8 +52,7 @@ export class ExpressCookie {
 
   set expires(value: Date | false | null | undefined) {
     if (typeof value === "number") throw new TypeError("the cookie's expires must be a Date");
-    this.originalMaxAge = toLifetimeMs(value);
-    this.#expiresMs = value instanceof Date ? value.getTime() : null;
+    this.maxAge = value;
   }
 
   toJSON(): object {
@@ -62,9 +60,6 @@ export class ExpressCookie {
   }
 }
 
-function toLifetimeMs(value: unknown): number | null {
-  if (value == null || value === false) return null;
-  const ms = value instanceof Date ? value.getTime() - Date.now() : value;
-  if (typeof ms === "number" && Number.isFinite(ms)) return ms;
-  throw new TypeError("the cookie's maxAge must be a number, and its expires must be a Date");
+export function expiryOf(lifetimeMs: number | null): number | null {
+  return lifetimeMs === null ? null : Date.now() + lifetimeMs;
 }

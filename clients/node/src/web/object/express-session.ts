@@ -1,8 +1,9 @@
 /** Implements `req.session`, with the interface of express-session. */
 import type { IncomingMessage, ServerResponse } from "node:http";
-import { createHash } from "../../builtins.js";
+import { hash } from "../../builtins.js";
 import { SettingsError } from "../../errors.js";
-import { holdResponse } from "../handlers/hold-response.js";
+import { holdResponse } from "../hold-response.js";
+import { isSafeMethod } from "../request.js";
 import type { RequestSession } from "../session.js";
 import type { ExpressCookie } from "./express-cookie.js";
 import { deletedCookies, takeRememberCookies } from "./other-logins.js";
@@ -29,6 +30,19 @@ export interface ExpressSession {
   resetMaxAge(): this;
 }
 
+type SessionRequest = IncomingMessage & { [OBJECT]: SessionObject };
+
+/** Refers from the request and its values to their object. A private field wouldn't be reachable through the proxy. */
+const OBJECT = Symbol("object");
+/** An object that `regenerate` has replaced keeps its lifetime. */
+const retiredCookies = new WeakMap<object, ExpressCookie>();
+
+/** All requests share these accessors, so that they keep sharing a hidden class. */
+const PROPERTIES = {
+  session: { get: getSession, set: setSession, configurable: true },
+  sessionID: { get: getId, configurable: true },
+};
+
 /** Loads the data, defines `req.session`, and delays the response until the changes are saved. */
 export async function attachSessionObject(
   request: IncomingMessage,
@@ -36,74 +50,64 @@ export async function attachSessionObject(
   session: RequestSession,
   settings: ObjectSettings,
 ): Promise<void> {
-  const conflict = (): SettingsError =>
-    new SettingsError("another middleware also sets `req.session`; remove express-session or cookie-session");
-  if ("session" in request) throw conflict();
-  const owner: Owner = { session, object: () => object, isDestroyed: false };
-  const object: SessionObject = new SessionObject(session, settings, () => new Values(owner));
-  await object.load({ isFirst: true });
-  const { method = "GET", path = "" } = session.cookieRequest ?? {};
-  if (/(?:log|sign)-?out/i.test(path)) object.requireLoaded();
-  let isUsed = false;
-  const get = (): object | undefined => {
-    session.markAsRead();
-    isUsed = true;
-    return owner.isDestroyed ? undefined : object.values;
-  };
-  const set = (values: object | null | undefined): void => {
-    if (values === object.values) return;
-    const entries = Object.entries(values ?? {}).filter(([key]) => !Object.hasOwn(Values.prototype, key));
-    owner.isDestroyed = values == null;
-    if (entries.length === 0) object.reset("destroy");
-    else for (const key of Object.keys(object.values)) Reflect.deleteProperty(object.values, key);
-    Object.assign(object.values, Object.fromEntries(entries));
-  };
-  const define = (): unknown => Object.defineProperty(request, "session", { get, set, configurable: true });
-  define();
-  Object.defineProperty(request, "sessionID", { get: () => idOf(owner), configurable: true });
+  if ("session" in request) throw conflictError();
+  const [{ context }, object] = [session, new SessionObject(session, settings, (owner) => new Values(owner))];
+  await object.load(true);
+  const hasCookie = context.cookies.found.length > 0;
+  if (hasCookie && /(?:log|sign)-?out/i.test(context.request.path ?? "")) object.requireLoaded();
+  (request as SessionRequest)[OBJECT] = object;
+  Object.defineProperties(request, PROPERTIES);
   holdResponse(response, (status) => {
     const property = Object.getOwnPropertyDescriptor(request, "session");
-    if (property === undefined) {
-      set(null);
-      define();
-    } else if (property.get !== get) throw conflict();
+    if (property === undefined) setSession.call(Object.defineProperties(request as SessionRequest, PROPERTIES), null);
+    else if (property.get !== getSession) throw conflictError();
     const rememberedMs = takeRememberCookies(response);
     if (rememberedMs !== null) object.cookie.maxAge = rememberedMs;
     // The handler may have skipped a logout because it found no user.
-    if (isUsed && !["GET", "HEAD", "OPTIONS"].includes(method)) object.requireLoaded();
-    return object.finish(
-      status,
-      deletedCookies(response).some((line) => session.isSetBy(line)),
-    );
+    if (hasCookie && context.usage === "data" && !isSafeMethod(context.request.method)) object.requireLoaded();
+    return object.finish(status, context.application.formats.session.isSetBy(deletedCookies(response).join()));
   });
 }
 
-interface Owner {
-  readonly session: RequestSession;
-  readonly object: () => SessionObject;
-  isDestroyed: boolean;
+function getSession(this: SessionRequest): object | undefined {
+  this[OBJECT].context.usage = "data";
+  return this[OBJECT].isDestroyed ? undefined : this[OBJECT].values;
 }
 
-/** A private field wouldn't be reachable through the proxy that tracks the values. */
-const OWNER = Symbol("owner");
+function setSession(this: SessionRequest, values: object | null | undefined): void {
+  const object = this[OBJECT];
+  if (values === object.values) return;
+  const entries = Object.entries(values ?? {}).filter(([key]) => !Object.hasOwn(Values.prototype, key));
+  object.isDestroyed = values == null;
+  if (entries.length === 0) object.reset("destroy");
+  else for (const key of Object.keys(object.values)) Reflect.deleteProperty(object.values, key);
+  Object.assign(object.values, Object.fromEntries(entries));
+}
 
-/** An object that `regenerate` has replaced keeps its lifetime. */
-const retiredCookies = new WeakMap<object, ExpressCookie>();
+function getId(this: { readonly [OBJECT]: SessionObject }): string {
+  const { context } = this[OBJECT];
+  const id = this[OBJECT].chooseId() ?? context.expose()?.session.sessionId ?? context.login?.session.sessionId;
+  return id ?? hash("sha256", `session.id ${context.cookies.ensureBrowserId() ?? Math.random()}`, "base64url");
+}
+
+function conflictError(): SettingsError {
+  return new SettingsError("another middleware also sets `req.session`; remove express-session or cookie-session");
+}
 
 class Values implements ExpressSession {
   [key: string]: unknown;
-  declare readonly [OWNER]: Owner;
+  declare readonly [OBJECT]: SessionObject;
 
-  constructor(owner: Owner) {
-    Object.defineProperty(this, OWNER, { value: owner });
+  constructor(object: SessionObject) {
+    Object.defineProperty(this, OBJECT, { value: object });
   }
 
   get id(): string {
-    return idOf(this[OWNER]);
+    return getId.call(this);
   }
 
   get cookie(): ExpressCookie {
-    return retiredCookies.get(this) ?? this[OWNER].object().cookie;
+    return retiredCookies.get(this) ?? this[OBJECT].cookie;
   }
 
   set cookie({ originalMaxAge, maxAge, expires }: ExpressCookie) {
@@ -113,25 +117,25 @@ class Values implements ExpressSession {
 
   regenerate(callback?: Callback): this {
     retiredCookies.set(this, this.cookie);
-    this[OWNER].object().reset("regenerate");
-    this[OWNER].isDestroyed = false;
+    this[OBJECT].reset("regenerate");
+    this[OBJECT].isDestroyed = false;
     report(Promise.resolve(), callback);
     return this;
   }
 
   destroy(callback?: Callback): this {
-    this[OWNER].object().reset("destroy");
-    this[OWNER].isDestroyed = true;
+    this[OBJECT].reset("destroy");
+    this[OBJECT].isDestroyed = true;
     return this.save(callback);
   }
 
   save(callback?: Callback): this {
-    report(this[OWNER].object().save(), callback);
+    report(this[OBJECT].save(), callback);
     return this;
   }
 
   reload(callback?: Callback): this {
-    report(this[OWNER].object().reload(), callback);
+    report(this[OBJECT].reload(), callback);
     return this;
   }
 
@@ -143,26 +147,17 @@ class Values implements ExpressSession {
     this.cookie.maxAge = this.cookie.originalMaxAge;
     return this;
   }
+
+  /** Node.js would otherwise bypass the proxy, and show the values that haven't been decoded. */
+  [Symbol.for("nodejs.util.inspect.custom")](): object {
+    return Object.fromEntries(Object.entries(this));
+  }
 }
 // Passport's `keepSessionInfo` copies the lifetime with a `for...in` loop.
 Object.defineProperty(Values.prototype, "cookie", { enumerable: true });
 
 /** Calls back outside the promise chain, so that an exception in the callback is not taken for a failed save. */
 function report(result: Promise<void>, callback: Callback | undefined): void {
-  const finish = (error?: unknown): void => {
-    if (callback !== undefined) process.nextTick(callback, error);
-  };
-  result.then(() => {
-    finish();
-  }, finish);
-}
-
-function idOf({ session, object }: Owner): string {
-  return (
-    object().regeneratedId ??
-    session.anyLogin?.session.sessionId ??
-    createHash("sha256")
-      .update(`session.id ${session.ensureBrowserId() ?? Math.random()}`)
-      .digest("base64url")
-  );
+  const outcome = result.catch((error: unknown) => error);
+  if (callback !== undefined) void outcome.then(process.nextTick.bind(process, callback));
 }

@@ -1,7 +1,7 @@
 /** Translates the options of express-session. Those that Curfew can't honor fail at startup. */
 import { SettingsError } from "../../errors.js";
 import type { WebSettings } from "../sessions.js";
-import { ExpressCookie } from "./express-cookie.js";
+import { type CookieAttributes, ExpressCookie } from "./express-cookie.js";
 import type { ObjectSettings } from "./session-object.js";
 import { UserKeys } from "./users.js";
 
@@ -29,6 +29,7 @@ export interface CookieOptions {
   secure?: boolean | "auto" | undefined;
   sameSite?: boolean | "strict" | "lax" | "none" | undefined;
   domain?: string | undefined;
+  partitioned?: boolean | undefined;
   httpOnly?: true | undefined;
   path?: "/" | undefined;
 }
@@ -48,7 +49,6 @@ const FIXED_OPTIONS: Fixed = {
 const FIXED_ATTRIBUTES: Fixed = {
   httpOnly: [true, "scripts can never read the token"],
   path: ["/", "the cookie applies to every path, so mount the middleware on a path instead"],
-  partitioned: [false, "only refresh cookies are partitioned"],
   priority: [undefined, "the cookie has the default priority"],
 };
 
@@ -61,59 +61,37 @@ export function readExpressSettings(settings: ExpressSettings): { web: WebSettin
       throw new SettingsError(`${needsSession ?? "a cookie object"} has no effect without session: true`);
     return { web: rest as WebSettings, object: null };
   }
-  const {
-    userKey = "passport.user",
-    rolling = false,
-    cookie,
-    key,
-    name = key,
-    ...web
-  } = withoutFixed(rest as ExpressSettings & { key?: string }, FIXED_OPTIONS, "");
+  const options = withoutFixed(rest as ExpressSettings & { key?: string }, FIXED_OPTIONS, "");
+  const { userKey = "passport.user", rolling = false, cookie, key, name = key, ...web } = options;
   if (typeof userKey !== "string" || userKey.split(".").includes(""))
     throw new SettingsError("userKey must be a key of req.session, such as userId");
   if (typeof rolling !== "boolean") throw new SettingsError("rolling must be true or false");
   const { lifetimeMs, ...translated } = readCookie(typeof cookie === "string" ? {} : (cookie ?? {}));
-  const merged: WebSettings = {
-    ...web,
-    remember: web.remember ?? false,
-    ...(typeof cookie === "string" && { cookie }),
-  };
+  const merged: WebSettings = { ...web, cookie: typeof cookie === "string" ? cookie : undefined };
+  merged.remember ??= false;
   for (const [setting, value] of Object.entries({ ...translated, cookie: name })) {
     if (value === undefined) continue;
     if (merged[setting as keyof WebSettings] !== undefined)
       throw new SettingsError(`${setting} is set twice; remove one`);
     Object.assign(merged, { [setting]: value });
   }
-  const continuesOnOutage = web.onOutage === "continue";
-  return {
-    web: merged,
-    object: { userKeys: new UserKeys(userKey), attributes: merged, lifetimeMs, rolling, continuesOnOutage },
-  };
+  const { secure, domain, sameSite, partitioned } = merged;
+  const attributes = { secure, domain, sameSite, partitioned };
+  return { web: merged, object: { userKeys: new UserKeys(userKey), attributes, lifetimeMs, rolling } };
 }
 
-function readCookie(
-  options: unknown,
-): Pick<WebSettings, "secure" | "sameSite" | "domain"> & { lifetimeMs: number | null } {
+function readCookie(options: CookieOptions): CookieAttributes & { lifetimeMs: number | null } {
   if (typeof options !== "object")
     throw new SettingsError("cookie must be an object; to vary the lifetime, set `req.session.cookie.maxAge`");
-  const { secure, sameSite, domain, ...lifetimes } = withoutFixed(
-    options as CookieOptions,
-    FIXED_ATTRIBUTES,
-    "cookie.",
-  );
+  const { secure, sameSite, domain, partitioned, ...lifetimes } = withoutFixed(options, FIXED_ATTRIBUTES, "cookie.");
   const unknown = Object.keys(lifetimes).find((name) => !["maxAge", "expires"].includes(name));
   if (unknown !== undefined) throw new SettingsError(`there is no setting cookie.${unknown}`);
   // As in express-session, the later of `maxAge` and `expires` wins.
   const lifetimeMs = Object.assign(new ExpressCookie({}, null), lifetimes).originalMaxAge;
-  if (lifetimeMs !== null && lifetimeMs <= 0)
-    throw new SettingsError("cookie.maxAge and cookie.expires must be in the future");
+  if ((lifetimeMs ?? 1) <= 0) throw new SettingsError("cookie.maxAge and cookie.expires must be in the future");
   const site = typeof sameSite === "string" ? sameSite.toLowerCase() : sameSite === true ? "strict" : undefined;
-  return {
-    lifetimeMs,
-    domain,
-    secure: secure === "auto" ? undefined : secure,
-    sameSite: site as WebSettings["sameSite"],
-  };
+  const attributes = { domain, partitioned, sameSite: site as WebSettings["sameSite"] };
+  return { ...attributes, lifetimeMs, secure: secure === "auto" ? undefined : secure };
 }
 
 function withoutFixed<Options extends object>(options: Options, fixed: Fixed, prefix: string): Options {

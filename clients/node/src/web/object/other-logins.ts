@@ -1,52 +1,44 @@
 /** Keeps other libraries from holding a login that a revocation wouldn't end. */
 import type { IncomingMessage, ServerResponse } from "node:http";
 import { SettingsError } from "../../errors.js";
-import { holdResponse } from "../handlers/hold-response.js";
-import { guessUser, type Values } from "./users.js";
+import { holdResponse } from "../hold-response.js";
+import { guessUser, isObject, type Values } from "./users.js";
 
 const REMEMBER_COOKIE = /^\s*remember[-_]?(?:me|token)?=/i;
 
-/** The session object of express-session, cookie-session, koa-session, or a Fastify plugin. */
-interface OtherSession extends Values {
-  readonly destroy?: unknown;
-  readonly data?: unknown;
-}
-
-/** Fails the request if `holder.session` has a login, now or when the response starts. */
+/**
+ * Fails the request if `holder.session` has a login, now or when the response starts. That is the session object of
+ * express-session, cookie-session, koa-session, or a Fastify plugin.
+ */
 export function refuseOtherLogins(response: ServerResponse, holder: object): void {
   const check = (): null => {
     takeRememberCookies(response);
-    const { session } = holder as { session?: OtherSession | null };
-    const key = typeof session === "object" && session !== null ? loginKey(session) : undefined;
-    if (session == null || key === undefined) return null;
+    const { session } = holder as Values;
+    const key = isObject(session) ? loginKey(session) : undefined;
+    if (!isObject(session) || key === undefined) return null;
     Reflect.deleteProperty(session, key);
     if (typeof session.destroy === "function") session.destroy.call(session, () => undefined);
     if (!response.headersSent) response.removeHeader("set-cookie");
-    throw new SettingsError(
-      `another session library keeps a login in the key "${key}", where a revocation can't end it; remove that library, ` +
-        "and use `curfew({ session: true })` in Express, or Curfew's `login` elsewhere",
-    );
+    const problem = `another session library keeps a login in the key "${key}", where a revocation can't end it`;
+    const advice = "remove that library, and use `curfew({ session: true })` in Express, or Curfew's `login` elsewhere";
+    throw new SettingsError(`${problem}; ${advice}`);
   };
   check();
   holdResponse(response, check);
 }
 
-function loginKey(session: OtherSession): string | undefined {
+function loginKey(session: Values): string | undefined {
   const values = typeof session.data === "function" ? (session.data.call(session) as Values) : session;
-  const { passport } = values;
-  const hasPassportUser =
-    passport != null && (typeof passport !== "object" || Object.values(passport).some((value) => value != null));
-  return hasPassportUser ? "passport" : guessUser(values)?.key;
+  const passportUsers = isObject(values.passport) ? Object.values(values.passport) : [values.passport];
+  return passportUsers.some((user) => user != null) ? "passport" : guessUser(values)?.key;
 }
 
 /** Hides remember-me cookies from the application, which would use them to log a revoked user in again. */
 export function hideRememberCookies(request: IncomingMessage & { cookies?: object; signedCookies?: object }): void {
   const { headers, cookies = {}, signedCookies = {} } = request;
   if (headers.cookie === undefined || !/remember/i.test(headers.cookie)) return;
-  headers.cookie = headers.cookie
-    .split(";")
-    .filter((pair) => !REMEMBER_COOKIE.test(pair))
-    .join(";");
+  const kept = headers.cookie.split(";").filter((pair) => !REMEMBER_COOKIE.test(pair));
+  headers.cookie = kept.join(";");
   for (const parsed of [cookies, signedCookies])
     for (const name of Object.keys(parsed)) if (REMEMBER_COOKIE.test(`${name}=`)) Reflect.deleteProperty(parsed, name);
 }
@@ -56,10 +48,8 @@ export function takeRememberCookies(response: ServerResponse): number | null {
   const lines = pendingCookies(response);
   const taken = lines.filter((line) => REMEMBER_COOKIE.test(line) && (lifetimeMs(line) ?? 1) > 0);
   if (taken[0] === undefined) return null;
-  response.setHeader(
-    "set-cookie",
-    lines.filter((line) => !taken.includes(line)),
-  );
+  const kept = lines.filter((line) => !taken.includes(line));
+  response.setHeader("set-cookie", kept);
   return lifetimeMs(taken[0]);
 }
 

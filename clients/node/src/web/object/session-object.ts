@@ -1,10 +1,14 @@
 import { randomBytes } from "../../builtins.js";
-import { hasCode, LoginRequired, Unavailable } from "../../errors.js";
-import { decodeValue, encodeEntries, encodeValue, type Entries } from "../data/entries.js";
-import { throwDataError } from "../data/errors.js";
-import type { Changes } from "../data/store.js";
+import { hasCode, LoginRequired, RequestRefused, unauthorized, Unavailable } from "../../errors.js";
+import type { RequestContext } from "../context.js";
+import { lifetimeAttributes } from "../cookies.js";
+import { CallQueue, throwDataError } from "../data.js";
+import { applyChanges, type Changes, decodeValue, type Entries, NO_ENTRIES } from "../entries.js";
+import { abandonLogin, isInCookie, logOut, revokeLogin, updateCookie } from "../login.js";
 import type { RequestSession } from "../session.js";
-import { type CookieAttributes, ExpressCookie } from "./express-cookie.js";
+import { toEnded } from "../state.js";
+import { warnOnce } from "../warnings.js";
+import { type CookieAttributes, expiryOf, ExpressCookie } from "./express-cookie.js";
 import { TrackedValues } from "./tracked-values.js";
 import { type User, type UserKeys, type Values, WEAK_KEYS } from "./users.js";
 
@@ -16,18 +20,9 @@ const ROLLING_FRACTION = 0.1;
 /** What is stored about the object itself. Without a record, the settings apply. */
 interface CookieRecord {
   readonly lifetimeMs: number | null;
-  readonly expiresMs: number | null;
+  readonly expiresMs?: number | null;
   /** The ID that `regenerate` chose. */
   readonly id?: string | undefined;
-}
-
-interface Plan {
-  readonly action: "login" | "logout" | "replace" | "write";
-  readonly user: User | null;
-  readonly changes: Changes;
-  /** Whether `changes` contains all of the values. */
-  readonly isWhole: boolean;
-  readonly isLifetimeChanged: boolean;
 }
 
 export interface ObjectSettings {
@@ -35,46 +30,46 @@ export interface ObjectSettings {
   readonly attributes: CookieAttributes;
   readonly lifetimeMs: number | null;
   readonly rolling: boolean;
-  readonly continuesOnOutage: boolean;
 }
 
 /** Keeps a framework's session object in step with the session's data. A change of its user is a login or a logout. */
 export class SessionObject {
+  readonly context: RequestContext;
+  /** Whether the handler has removed the object from the request. */
+  isDestroyed = false;
+  /** The ID since the last `regenerate`, which stays the same through that request's login. */
+  regeneratedId: string | undefined;
   readonly #session: RequestSession;
   readonly #settings: ObjectSettings;
-  readonly #newValues: () => Values;
+  readonly #newValues: (object: SessionObject) => Values;
+  readonly #calls = new CallQueue();
   #tracked: TrackedValues;
   #cookie: ExpressCookie | null = null;
   /** What was last loaded or saved. */
-  #saved = new Map<string, string>();
-  #loaded: Entries = new Map();
-  #savedUser: User | null = null;
-  #savedSessionId: string | undefined;
-  #record: CookieRecord | null = null;
-  #id: string | undefined;
+  #saved: { entries: Entries; record: CookieRecord; user: User | null; sessionId: string | undefined };
+  /** How the handler has emptied the object since the last save. */
   #reset: "regenerate" | "destroy" | null = null;
   /** Whether the previous user's values have been removed since the last save. */
   #isDropped = false;
+  /** Whether a node has the object. `logged-out` means that this request has logged out and stored nothing since. */
+  #storage: "none" | "stored" | "logged-out" = "none";
+  #isRolled = false;
   /** Why the object is empty although the session may have data. */
   #loadError: Error | null = null;
-  #isStored = false;
-  #isRolled = false;
-  /** Whether this request has logged out and stored nothing since. */
-  #isLoggedOut = false;
-  #queue: Promise<unknown> = Promise.resolve();
-  #queuedCount = 0;
   #saveError: Error | null = null;
 
   /** `newValues` creates an empty object with the framework's methods. */
-  constructor(session: RequestSession, settings: ObjectSettings, newValues: () => Values) {
+  constructor(session: RequestSession, settings: ObjectSettings, newValues: (object: SessionObject) => Values) {
+    this.context = session.context;
     this.#session = session;
     this.#settings = settings;
     this.#newValues = newValues;
-    this.#tracked = this.#track(undefined);
-    session.followLifetime(() => toSeconds(this.#lifetimeMs));
+    this.#tracked = new TrackedValues(newValues(this), this.#onAssign);
+    this.#saved = { entries: NO_ENTRIES, record: settings, user: null, sessionId: undefined };
+    this.context.cookies.lifetimeSeconds = () => toSeconds(this.#lifetimeMs);
     session.onLogout = () => {
-      this.#isStored = false;
-      this.#adopt(new Map());
+      this.#storage = "none";
+      this.#adopt(NO_ENTRIES);
     };
   }
 
@@ -83,45 +78,52 @@ export class SessionObject {
   }
 
   get cookie(): ExpressCookie {
-    return (this.#cookie ??= new ExpressCookie(this.#settings.attributes, this.#lifetimeMs, this.#record?.expiresMs));
-  }
-
-  /** The ID since the last `regenerate`, which stays the same through that request's login. */
-  get regeneratedId(): string | undefined {
-    if (this.#reset === "regenerate") this.#id ??= newId();
-    return this.#id;
+    const { lifetimeMs, expiresMs } = this.#saved.record;
+    return (this.#cookie ??= new ExpressCookie(this.#settings.attributes, lifetimeMs, expiresMs));
   }
 
   get #lifetimeMs(): number | null {
-    if (this.#cookie !== null) return this.#cookie.originalMaxAge;
-    return this.#reset === null ? this.#savedLifetimeMs : this.#settings.lifetimeMs;
-  }
-
-  get #savedLifetimeMs(): number | null {
-    return (this.#record ?? this.#settings).lifetimeMs;
+    return this.#cookie === null ? this.#saved.record.lifetimeMs : this.#cookie.originalMaxAge;
   }
 
   get #isLifetimeChanged(): boolean {
-    return toSeconds(this.#lifetimeMs) !== toSeconds(this.#savedLifetimeMs);
+    return toSeconds(this.#lifetimeMs) !== toSeconds(this.#saved.record.lifetimeMs);
   }
 
-  get #sessionId(): string | undefined {
-    return this.#session.anyLogin?.session.sessionId;
+  /** Whether the application has called `login` or `logout` itself since the last save. */
+  get #isReplaced(): boolean {
+    return this.context.login?.session.sessionId !== this.#saved.sessionId;
   }
 
   /** Loads the stored values. They contain a user only if that user is logged in. */
-  async load({ isFirst }: { isFirst: boolean }): Promise<void> {
+  async load(isFirst: boolean): Promise<void> {
+    const [{ context }, { store }] = [this, this.#session];
+    let entries = NO_ENTRIES;
     this.#loadError = null;
-    this.#isStored = false;
-    const entries = await this.#read().catch((error: unknown) => {
-      if (!(error instanceof LoginRequired || (error instanceof Unavailable && this.#settings.continuesOnOutage)))
-        throw error;
-      this.#loadError = error;
-      return new Map<string, string>();
-    });
+    this.#storage = "none";
+    try {
+      const stored = await store.read(true);
+      if ((this.#readRecord(stored).expiresMs ?? Infinity) <= Date.now()) await this.#expire(stored);
+      else if (store.found !== null) [entries, this.#storage] = [stored, "stored"];
+    } catch (error) {
+      const reason = store.rejection ?? error;
+      const isTolerated = reason instanceof Unavailable && context.application.continuesOnOutage;
+      this.#loadError = context.recordError(error) as Error;
+      if (!isTolerated && !(reason instanceof LoginRequired)) throw this.#loadError;
+    }
     // A handler must not start with a user but without the values that restrict that user.
-    if (isFirst) this.#session.dropRejectedLogin();
+    if (isFirst && store.rejection !== null) context.enter(toEnded(store.rejection));
     this.#adopt(entries);
+  }
+
+  /** Like `load`, but fails if the session has ended or was never saved. */
+  reload(): Promise<void> {
+    return this.#calls.run(async () => {
+      // A load would cancel the logout of `regenerate`.
+      if (this.#reset === null) await this.load(false);
+      if (this.#reset === null && this.#storage === "stored") return;
+      throw this.#loadError ?? unauthorized("session_not_found", "failed to load session");
+    });
   }
 
   /** Throws if the object is empty because of an outage. */
@@ -129,53 +131,32 @@ export class SessionObject {
     if (this.#loadError instanceof Unavailable) throw this.#loadError;
   }
 
-  #adopt(entries: Entries): void {
-    const session = this.#session;
-    const prototype = Object.getPrototypeOf(this.#tracked.values) as object;
-    const [loaded, values] = [new Map<string, string>(), Object.create(null) as Values];
-    for (const [key, text] of entries) {
-      if (key.startsWith("curfew:") || Object.hasOwn(prototype, key)) continue;
-      loaded.set(key, text);
-      values[key] = decodeValue(text);
-    }
-    [this.#loaded, this.#saved] = [loaded, new Map(loaded)];
-    this.#savedUser = this.#settings.userKeys.retain(values, session.anyLogin?.session.userId, !session.hasUser);
-    this.#savedSessionId = this.#sessionId;
-    this.#record = readRecord(entries);
-    this.#id = this.#record?.id;
-    this.#tracked.load(values);
-    this.#cookie = this.#reset = null;
-    this.#isDropped = false;
-  }
-
-  /** Like `load`, but fails if the session has ended or was never saved. */
-  reload(): Promise<void> {
-    return this.#enqueue(async () => {
-      // A load would cancel the logout of `regenerate`.
-      if (this.#reset === null) await this.load({ isFirst: false });
-      if (this.#reset === null && this.#isStored) return;
-      throw this.#loadError ?? new LoginRequired("failed to load session", { code: "session_not_found", status: 401 });
-    });
-  }
-
   /** Starts an empty object. The next save replaces the session, or ends it if no user has been stored. */
   reset(kind: "regenerate" | "destroy"): void {
-    this.#tracked = this.#track(this.#tracked);
+    this.#tracked = new TrackedValues(this.#newValues(this), this.#onAssign, this.#tracked);
     this.#reset = kind;
     this.#cookie = null;
-    this.#id = undefined;
+    this.#saved.record = this.#settings;
     this.#isDropped = false;
+    this.regeneratedId = undefined;
   }
 
+  /** Gives the object an ID if `regenerate` has just emptied it, and returns that ID. */
+  chooseId(): string | undefined {
+    if (this.#reset === "regenerate") this.regeneratedId ??= randomBytes(24).toString("base64url");
+    return this.regeneratedId;
+  }
+
+  /** Starts at once if it can, so that the save omits what the handler assigns after its response. */
   save(): Promise<void> {
-    return this.#enqueue(async () => {
+    return this.#calls.run(async () => {
       try {
-        await this.#save();
+        if (this.#isModified()) await this.#save();
       } catch (error) {
-        throw (this.#saveError = error as Error);
+        throw (this.#saveError = this.context.recordError(error) as Error);
       } finally {
         // The values that were lost may restrict the login, as `needsCode` does.
-        if (this.#saveError !== null) await this.#session.abandonLogin();
+        if (this.#saveError !== null) await abandonLogin(this.context);
       }
     });
   }
@@ -185,8 +166,8 @@ export class SessionObject {
    * response already reports an error, because many applications ignore the error of `destroy` or `logout`.
    */
   finish(status: number, isCookieDeleted: boolean): Promise<unknown> | null {
-    const isFailed = this.#saveError !== null && (status < 400 || this.#session.lastAction === "login");
-    const saving = isFailed || this.#isModified() ? this.save() : this.#queuedCount > 0 ? this.#queue : null;
+    const isFailed = this.#saveError !== null && (status < 400 || this.context.lastAction === "login");
+    const saving = isFailed || this.#isModified() ? this.save() : this.#calls.pending;
     if (saving === null) return this.#finishUnmodified(isCookieDeleted);
     return saving.then(() => {
       if (this.#saveError !== null && status < 400) throw this.#saveError;
@@ -195,201 +176,199 @@ export class SessionObject {
   }
 
   #finishUnmodified(isCookieDeleted: boolean): Promise<void> | null {
-    if (isCookieDeleted && this.#isStored && this.#session.lastAction === null && this.#saveError === null) {
+    const [{ lastAction, application, request }, lifetimeMs] = [this.context, this.#lifetimeMs];
+    if (this.#storage !== "stored") return null;
+    if (isCookieDeleted && lastAction === null && this.#saveError === null) {
       this.reset("destroy");
       return this.save();
     }
-    const isDue = this.#settings.rolling && this.#isStored && !this.#isRolled && !this.#session.isPassive;
-    return isDue ? this.#roll() : null;
+    if (!this.#settings.rolling || lifetimeMs === null || this.#isRolled || application.isPassive(request.path))
+      return null;
+    this.#isRolled = true;
+    this.#rollCookie();
+    if ((this.#saved.record.expiresMs ?? 0) > Date.now() + lifetimeMs * (1 - ROLLING_FRACTION)) return null;
+    // A failure only makes the session end sooner, so it doesn't fail the response.
+    return this.#write(new Map([[RECORD_KEY, this.#restartLifetime()]])).catch(() => undefined);
   }
 
-  #track(previous: TrackedValues | undefined): TrackedValues {
-    return new TrackedValues(this.#newValues(), previous, (key) => {
-      // From here on, code such as `session.needsCode ??= true` must not find the previous user's value.
-      if (this.#savedUser === null || this.#reset !== null || !this.#settings.userKeys.includes(key)) return;
-      const user = this.#settings.userKeys.find(this.#tracked.values, true);
-      if (user !== null && user.id !== this.#savedUser.id) this.#dropPreviousUser(user);
-    });
+  #readRecord(entries: Entries): CookieRecord {
+    return (decodeValue(entries.get(RECORD_KEY)) ?? this.#settings) as CookieRecord;
   }
 
-  /** Starts at once if it can, so that a save omits what the handler assigns after its response. */
-  #enqueue(action: () => Promise<void>): Promise<void> {
-    const result = (this.#queuedCount++ === 0 ? action() : this.#queue.then(action)).finally(() => this.#queuedCount--);
-    this.#queue = result.catch(() => undefined);
-    return result;
+  #adopt(entries: Entries): void {
+    const [{ login }, { userKeys }] = [this.context, this.#settings];
+    this.#tracked.load(entries, (key) => userKeys.includes(key));
+    const user = userKeys.retain(this.#tracked.values, login?.session.userId, login?.kind !== "logged-in");
+    this.#saved = { entries, record: this.#readRecord(entries), user, sessionId: login?.session.sessionId };
+    this.regeneratedId = this.#saved.record.id;
+    this.#cookie = this.#reset = null;
+    this.#isDropped = false;
   }
 
   /** Ends a session whose lifetime has passed. A node knows only a login's lifetime, and only as an idle timeout. */
-  async #read(): Promise<Entries> {
-    const session = this.#session;
-    return session.withStore(async (store) => {
-      store.clearCache();
-      const entries = await store.read();
-      this.#isStored = store.session !== null;
-      if ((readRecord(entries)?.expiresMs ?? Infinity) > Date.now()) return entries;
-      this.#isStored = false;
-      if (session.anyLogin !== null) await session.revoke("the cookie's lifetime has passed");
-      else {
-        const expect = { [RECORD_KEY]: entries.get(RECORD_KEY) ?? null };
-        await store.write(new Map(), { clear: true, expect }).catch((error: unknown) => {
-          if (!hasCode(error, "version_mismatch")) throw error;
-        });
-      }
-      return new Map();
-    }, true);
+  async #expire(entries: Entries): Promise<void> {
+    if (this.context.login !== null) return revokeLogin(this.context, "the cookie's lifetime has passed");
+    const expect = { [RECORD_KEY]: entries.get(RECORD_KEY) ?? null };
+    await this.#session.store.write(NO_ENTRIES, { clear: true, expect }).catch((error: unknown) => {
+      if (!hasCode(error, "version_mismatch")) throw error;
+    });
   }
 
-  /** Restarts the lifetime. A failure only makes the session end sooner, so it doesn't fail the response. */
-  #roll(): Promise<void> | null {
-    const lifetimeMs = this.#lifetimeMs;
-    if (lifetimeMs === null) return null;
-    this.#isRolled = true;
-    this.#session.rollCookie();
-    if ((this.#record?.expiresMs ?? 0) > Date.now() + lifetimeMs * (1 - ROLLING_FRACTION)) return null;
-    return this.#write(this.#updateRecord(new Map())).catch(() => undefined);
-  }
+  /** Once another user is assigned, code such as `session.needsCode ??= true` must not find the previous user's value. */
+  readonly #onAssign = (key: string): void => {
+    if (this.#saved.user === null || this.#reset !== null || !this.#settings.userKeys.includes(key)) return;
+    const user = this.#settings.userKeys.find(this.#tracked.values, true);
+    if (user !== null && user.id !== this.#saved.user.id) this.#dropPreviousUser(user);
+  };
 
   #isModified(): boolean {
-    const { assigned } = this.#tracked;
-    return (
-      this.#reset !== null ||
-      this.#isDropped ||
-      this.#sessionId !== this.#savedSessionId ||
-      this.#isLifetimeChanged ||
-      // During an outage, the object is empty, but the session may have the user that the handler removed.
-      (this.#loadError instanceof Unavailable && [...assigned].some((key) => this.#settings.userKeys.includes(key))) ||
-      this.#tracked.differsFrom(this.#saved)
-    );
+    if (this.#reset !== null || this.#isDropped || this.#isReplaced || this.#isLifetimeChanged) return true;
+    // During an outage, the object is empty, but the session may have the user that the handler removed.
+    if (this.#loadError instanceof Unavailable && this.#usesUserKey()) return true;
+    return this.#tracked.differsFrom(this.#saved.entries);
   }
 
+  #usesUserKey(): boolean {
+    return [...this.#tracked.uses.keys()].some((key) => this.#settings.userKeys.includes(key));
+  }
+
+  /** With a full login, a guessed key that holds someone else is only data. */
   #findUser(): User | null {
-    const user = this.#settings.userKeys.find(this.#tracked.values);
-    const isData = user?.isGuess === true && this.#session.hasUser && this.#savedUser === null && this.#reset === null;
-    return isData && user.id !== this.#session.anyLogin?.session.userId ? null : user;
+    const [user, { login }] = [this.#settings.userKeys.find(this.#tracked.values), this.context];
+    const isData = user?.isGuess && login?.kind === "logged-in" && this.#saved.user === null && this.#reset === null;
+    return isData && user.id !== login.session.userId ? null : user;
   }
 
   /** Removes the previous user's values, unless `user` is that user, or is a better name for a guessed one. */
   #dropPreviousUser(user: User | null): void {
-    const previous = this.#savedUser;
+    const [previous, tracked] = [this.#saved.user, this.#tracked];
     if (previous === null || this.#isDropped) return;
-    const isLeftover = user?.isGuess === true && user.key !== previous.key && WEAK_KEYS.includes(user.key);
+    const isMoved = user !== null && user.key !== previous.key;
+    const isLeftover = isMoved && user.isGuess && WEAK_KEYS.includes(user.key);
     const isSame = user?.id === previous.id && (previous.isGuess || !user.isGuess) && !isLeftover;
-    const isRenamed =
-      previous.isGuess && user !== null && user.key !== previous.key && !this.#tracked.assigned.has(previous.key);
-    if (isSame || isRenamed) return;
-    const isNew = user !== null && (!user.isGuess || this.#tracked.assigned.has(user.key));
-    this.#tracked.dropInherited(isNew ? this.#loaded : this.#saved, isNew ? user.key : undefined);
+    if (isSame || (isMoved && previous.isGuess && !tracked.isAssigned(previous.key))) return;
+    const isNew = user !== null && (!user.isGuess || tracked.isAssigned(user.key));
+    tracked.dropInherited(isNew ? tracked.loaded : this.#saved.entries, isNew ? user.key : undefined);
     this.#isDropped = true;
   }
 
-  async #save(): Promise<void> {
-    if (!this.#isModified()) return;
-    if ((this.#lifetimeMs ?? 1) <= 0) this.reset("destroy");
-    const session = this.#session;
-    const hasOwnLogin = session.hasUser && this.#sessionId !== this.#savedSessionId;
-    const { action, user, changes, isWhole, isLifetimeChanged } = this.#plan();
-    try {
-      this.requireLoaded();
-      if (action === "logout") await this.#logOut();
-      if (action === "login" && user !== null) {
-        if (hasOwnLogin && user.id !== session.userId)
-          throw new TypeError(`the session's ${user.key} holds a different user from the one passed to login`);
-        const options = isWhole ? { data: encodeEntries(changes as Entries) } : {};
-        await session.start(user.id, options, user.isGuess).catch(throwDataError);
-        this.#isLoggedOut = false;
-      }
-      if (action !== "login" || !isWhole) await this.#write(changes, action === "replace");
-      if (isLifetimeChanged) await session.changeLifetime();
-      else if (this.#lifetimeMs !== null) session.rollCookie();
-    } finally {
-      this.#savedSessionId = this.#sessionId;
-    }
+  #needsLogin(user: User, isReplaced: boolean): boolean {
+    const [{ login }, saved] = [this.context, this.#saved.user];
+    const isCurrent = login?.session.userId === user.id && (login.kind === "logged-in" || user.isGuess);
+    if (isReplaced && (isCurrent || (user.isGuess && login?.kind === "logged-in"))) return false;
+    if (this.#reset !== null || this.#isDropped) return true;
+    const isSaved = user.id === saved?.id && user.isGuess === saved.isGuess;
+    return isSaved ? !isCurrent && this.#tracked.isAssigned(user.key) : !(isCurrent && user.isGuess);
   }
 
-  /** Decides what to save, and records it as saved, because a failed save is not repeated. */
-  #plan(): Plan {
-    const [reset, previous, tracked] = [this.#reset, this.#savedUser, this.#tracked];
-    const isReplaced = this.#sessionId !== this.#savedSessionId && reset !== "destroy";
-    this.#dropPreviousUser(this.#findUser());
-    const user = this.#findUser();
+  async #save(): Promise<void> {
+    if ((this.#lifetimeMs ?? 1) <= 0) this.reset("destroy");
+    const [{ context }, reset, previous] = [this, this.#reset, this.#saved.user];
+    const isReplaced = this.#isReplaced && reset !== "destroy";
+    // Most saves don't involve the user, and skip the search for one.
+    const mayChangeUser = reset !== null || isReplaced || this.#usesUserKey();
+    if (mayChangeUser) this.#dropPreviousUser(this.#findUser());
+    const user = mayChangeUser ? this.#findUser() : previous;
     const isLogin = user !== null && this.#needsLogin(user, isReplaced);
     // A node doesn't give a new user the previous one's data, even if that one was only guessed.
-    const hasSource =
-      previous === null ? this.#session.hasBrowserId || this.#isStored || isReplaced : previous.id === user?.id;
-    const isWhole = reset !== null || this.#isDropped || (isLogin && !hasSource);
+    const isWhole = reset !== null || this.#isDropped || (isLogin && previous !== null && previous.id !== user.id);
     const isLogout = user === null && isWhole && !isReplaced;
-    if (isWhole) tracked.assignAll();
-    const changes = tracked.changesFrom(isWhole ? new Map() : this.#saved);
-    if (isWhole) this.#saved.clear();
-    for (const [key, text] of changes) {
-      if (text === undefined) this.#saved.delete(key);
-      else this.#saved.set(key, text);
-    }
-
-    const isAfterLogout = isLogout || (isReplaced && this.#sessionId === undefined);
-    if (reset !== null || this.#isDropped || isAfterLogout) this.#record = null;
-    if (reset === null && (isLogin || isAfterLogout || isReplaced)) this.#id = undefined;
+    const changes = this.#tracked.changesFrom(isWhole ? null : this.#saved.entries);
+    const isAfterLogout = isLogout || (isReplaced && context.login === null);
+    if (reset === null && (isLogin || isAfterLogout || isReplaced)) this.regeneratedId = undefined;
+    if (isAfterLogout) this.#saved.record = this.#settings;
     // A lifetime alone doesn't create a session.
-    const exists = !isAfterLogout && (this.#isStored || this.#sessionId !== undefined);
-    const isKept = exists || changes.size > 0 || this.#id !== undefined;
+    const exists = !isAfterLogout && (this.#storage === "stored" || context.login !== null);
+    const isKept = exists || changes.size > 0 || this.regeneratedId !== undefined;
     const isLifetimeChanged = isKept && this.#isLifetimeChanged;
-    this.#updateRecord(isKept ? changes : new Map<string, string>());
-
-    tracked.markSaved();
-    this.#savedUser = user;
+    const [record, before] = [this.#restartLifetime(), isWhole ? NO_ENTRIES : this.#saved.entries];
+    // A session that is derived from this one, such as an impersonation, starts without the record.
+    if (isKept && (record !== before.get(RECORD_KEY) || (isReplaced && record))) changes.set(RECORD_KEY, record);
+    // A failed save is not repeated, so everything counts as saved from here on.
+    const dropped = this.#tracked.markSaved();
+    Object.assign(this.#saved, { entries: applyChanges(before, changes), user });
     this.#reset = null;
     this.#isDropped = false;
-    const action = isLogin ? "login" : isLogout ? "logout" : reset === null ? "write" : "replace";
-    return { action, user, changes, isWhole, isLifetimeChanged };
+    try {
+      this.requireLoaded();
+      if (isLogin && !isReplaced && dropped.size > 0) await this.#checkDropped(dropped);
+      if (isLogout) await this.#logOut();
+      if (isLogin) await this.#logIn(user, changes, isWhole);
+      else await this.#write(changes, reset !== null && !isLogout);
+      if (isLifetimeChanged) await this.#changeLifetime();
+      else if (this.#lifetimeMs !== null) this.#rollCookie();
+    } finally {
+      this.#saved.sessionId = context.login?.session.sessionId;
+    }
   }
 
-  /** `isReplaced` means that the application has called `login` or `logout` itself. */
-  #needsLogin(user: User, isReplaced: boolean): boolean {
-    const session = this.#session;
-    const isCurrent = session.anyLogin?.session.userId === user.id && (session.hasUser || user.isGuess);
-    if (isReplaced && (isCurrent || (user.isGuess && session.hasUser))) return false;
-    if (this.#reset !== null || this.#isDropped) return true;
-    const isSaved = user.id === this.#savedUser?.id && user.isGuess === this.#savedUser.isGuess;
-    return isSaved ? !isCurrent && this.#tracked.assigned.has(user.key) : !(isCurrent && user.isGuess);
+  /**
+   * A flag that an earlier request stored may restrict the new user, as `needsCode` does, or grant them the previous
+   * one's rights, as `isAdmin` does. The login therefore fails, and the logout lets the next attempt succeed.
+   */
+  async #checkDropped(dropped: ReadonlyMap<string, boolean>): Promise<void> {
+    const keys = [...dropped.keys()].join(", ");
+    warnOnce(`a new user's login can't keep the previous user's ${keys} in req.session; call \`regenerate\` first`);
+    if (![...dropped.values()].includes(true)) return;
+    this.reset("destroy");
+    await this.#logOut();
+    const message = "Another user was logged in, and has been logged out. Log in again.";
+    throw new RequestRefused(message, { code: "browser_logged_out", status: 409 });
   }
 
-  /** Restarts the lifetime, and adds the record to `changes` if the settings alone don't describe the object. */
-  #updateRecord(changes: Map<string, string | undefined>): Changes {
-    const lifetimeMs = this.#lifetimeMs;
-    const record = { lifetimeMs, expiresMs: lifetimeMs === null ? null : Date.now() + lifetimeMs, id: this.#id };
-    const isNeeded = lifetimeMs !== null || this.#settings.lifetimeMs !== null || this.#id !== undefined;
-    const text = isNeeded ? JSON.stringify(record) : undefined;
-    if (text !== encodeValue(this.#record ?? undefined)) changes.set(RECORD_KEY, text);
-    this.#record = isNeeded ? record : null;
-    return changes;
+  async #logIn({ id, key, isGuess }: User, changes: Changes, isWhole: boolean): Promise<void> {
+    if (this.#isReplaced && this.context.state.kind === "logged-in" && id !== this.#session.userId)
+      throw new TypeError(`the session's ${key} holds a different user from the one passed to login`);
+    await this.#session.start(id, isGuess ? { provisional: true } : {}, changes, isWhole).catch(throwDataError);
+    this.#storage = "stored";
   }
 
   async #logOut(): Promise<void> {
-    const session = this.#session;
-    if (this.#isLoggedOut && session.anyLogin === null) return;
-    if (session.canLogOutBrowser) await session.logOutBrowser();
-    else if (session.anyLogin !== null) await session.revoke("logout");
-    else await this.#write(new Map(), true);
-    this.#isLoggedOut = true;
-    this.#isStored = false;
+    const { context } = this;
+    if (this.#storage === "logged-out" && context.login === null) return;
+    await this.#session.store.calls.pending;
+    // Without a response, the browser can't get a new ID.
+    if (!context.cookies.hasBegun && !context.isLongLived) await logOut(context);
+    else if (context.login !== null) await revokeLogin(context, "logout");
+    else await this.#write(NO_ENTRIES, true);
+    this.#storage = "logged-out";
   }
 
   async #write(changes: Changes, clear = false): Promise<void> {
     if (changes.size === 0 && !clear) return;
-    this.#isLoggedOut = false;
-    await this.#session.withStore((store) => store.write(changes, { clear }));
-    this.#isStored = true;
+    this.context.usage = "data";
+    await this.#session.store.write(changes, { clear });
+    this.#storage = "stored";
   }
-}
 
-function readRecord(entries: Entries): CookieRecord | null {
-  return (decodeValue(entries.get(RECORD_KEY)) ?? null) as CookieRecord | null;
+  /** Returns the record to store, or `undefined` if the settings alone describe the object. */
+  #restartLifetime(): string | undefined {
+    const [lifetimeMs, id] = [this.#lifetimeMs, this.regeneratedId];
+    this.#saved.record = { lifetimeMs, expiresMs: expiryOf(lifetimeMs), id };
+    const isNeeded = lifetimeMs !== null || this.#settings.lifetimeMs !== null || id !== undefined;
+    return isNeeded ? JSON.stringify(this.#saved.record) : undefined;
+  }
+
+  /** Restarts the lifetime of the session cookie, unless it ends with the browser. */
+  #rollCookie(): void {
+    const { found } = this.#session.store;
+    if (found?.cookie_lifetime !== "browser") this.context.rolledMaxAge = found?.expires_in_seconds;
+  }
+
+  async #changeLifetime(): Promise<void> {
+    const { cookies, login, newLogin, client } = this.context;
+    if (cookies.hasBegun) return;
+    cookies.setBrowserId(cookies.browserId);
+    // Only a login can set the idle timeout.
+    if (newLogin !== null)
+      return newLogin.cookieSeconds === cookies.lifetimeSeconds?.() ? undefined : newLogin.repeat(null);
+    if (login === null || !isInCookie(this.context, login.session.sessionId)) return;
+    const attributes = { cookie_lifetime: null, ...lifetimeAttributes(cookies.isRemembered) };
+    const { session } = await client.change(login.session.sessionId, { attributes });
+    updateCookie(this.context, login.credential, session);
+  }
 }
 
 function toSeconds(ms: number | null): number | null {
   return ms === null ? null : Math.max(Math.round(ms / 1000), Math.sign(ms));
-}
-
-function newId(): string {
-  return randomBytes(24).toString("base64url");
 }

@@ -1,82 +1,108 @@
-import { decodeValue, encodeValue, type Entries } from "../data/entries.js";
-import type { Values } from "./users.js";
+import { decodeValue, encodeValue, type Entries, isReserved, NO_ENTRIES } from "../entries.js";
+import { isObject, type Values } from "./users.js";
 
-/** Records which keys a handler uses, so that a save encodes only those. */
-export class TrackedValues {
+/** Takes the place of a stored value until the handler first uses it. */
+const UNDECODED = Symbol("undecoded");
+
+/** How the handler has used a key. It can change the object of any key that it has used in place. */
+interface KeyUse {
+  /** Whether the key was assigned or deleted since the last save. */
+  isAssigned?: boolean;
+  /** Whether the key was assigned, even before the last save. */
+  wasAssigned?: boolean;
+  /** Whether the key was assigned its own object, as in `session.flash = session.flash || {}`. */
+  isReassigned?: boolean;
+  /** Whether the value came from a copy of the whole previous object, such as Passport's `keepSessionInfo` makes. */
+  isCopied?: boolean;
+  /** The previous user's value, if a new user's login has removed it or a part of it. */
+  dropped?: unknown;
+}
+
+/** Decodes a key when the handler first uses it, and records that use, so that a save encodes only those keys. */
+export class TrackedValues implements ProxyHandler<Values> {
   /** The object that the handler uses. */
   readonly proxy: Values;
-  /** The same values, without tracking. */
+  /** The same values, without tracking. Only the keys that `load` was told to decode may be read. */
   readonly values: Values;
-  /** The keys that were assigned or deleted since the last save. */
-  readonly assigned = new Set<string>();
-  /** The keys that were assigned, even before the last save. */
-  readonly #written = new Set<string>();
-  /** The keys whose objects the handler has seen, and can therefore change in place. */
-  readonly #exposed = new Set<string>();
-  /** The keys that were assigned their own object, as in `session.flash = session.flash || {}`. */
-  readonly #reassigned = new Set<string>();
-  /** The keys that came from a copy of the whole previous object, such as Passport's `keepSessionInfo` makes. */
-  readonly #copied = new Set<string>();
+  readonly uses = new Map<string, KeyUse>();
+  /** What was loaded. */
+  loaded: Entries;
+  readonly #previous: TrackedValues | undefined;
+  readonly #onAssign: (key: string) => void;
   /** The key that was just read, if the keys have been listed since the object was replaced. */
   #copying: string | null | undefined;
 
-  constructor(values: Values, previous: TrackedValues | undefined, onAssign: (key: string) => void) {
+  constructor(values: Values, onAssign: (key: string) => void, previous?: TrackedValues) {
     this.values = values;
+    this.proxy = new Proxy(values, this);
+    this.#onAssign = onAssign;
+    this.#previous = previous;
+    this.loaded = previous?.loaded ?? NO_ENTRIES;
     if (previous !== undefined) previous.#copying = undefined;
-    this.proxy = new Proxy(values, {
-      get: (target, key, receiver) => {
-        const value: unknown = Reflect.get(target, key, receiver);
-        if (typeof key !== "string" || !Object.hasOwn(target, key)) return value;
-        if (typeof value === "object" && value !== null && !this.#exposed.has(key)) {
-          this.#exposed.add(key);
-          trackFields(value);
-        }
-        if (this.#copying !== undefined) this.#copying = key;
-        return value;
-      },
-      ownKeys: (target) => {
-        this.#copying = null;
-        return Reflect.ownKeys(target);
-      },
-      defineProperty: (target, key, descriptor) => {
-        if (typeof key !== "string") return Reflect.defineProperty(target, key, descriptor);
-        const isSameObject = typeof descriptor.value === "object" && descriptor.value === target[key];
-        if (!Reflect.defineProperty(target, key, descriptor)) return false;
-        if (isSameObject && descriptor.value !== null) this.#reassigned.add(key);
-        else for (const keys of [this.assigned, this.#written]) keys.add(key);
-        this.#exposed.add(key);
-        if (previous !== undefined && previous.#copying === key) {
-          previous.#copying = null;
-          this.#copied.add(key);
-        } else if (!isSameObject) this.#copied.delete(key);
-        onAssign(key);
-        return true;
-      },
-      deleteProperty: (target, key) => {
-        if (typeof key === "string") this.assigned.add(key);
-        return Reflect.deleteProperty(target, key);
-      },
-    });
   }
 
-  /** Maps each assigned or changed key to its JSON text, or to `undefined` if it was removed. */
-  changesFrom(saved: Entries): Map<string, string | undefined> {
-    const changes = new Map<string, string | undefined>();
-    for (const key of new Set([...this.assigned, ...this.#exposed])) {
-      const text = encodeValue(this.#get(key));
-      const before = saved.get(key);
-      // Another language may have formatted the same value differently.
-      const isChanged = this.assigned.has(key)
-        ? (text ?? before) !== undefined
-        : text !== before && text !== encodeValue(decodeValue(before));
-      if (isChanged) changes.set(key, text);
+  get(target: Values, key: string | symbol, receiver: unknown): unknown {
+    if (typeof key !== "string" || !Object.hasOwn(target, key)) return Reflect.get(target, key, receiver);
+    const value = this.#decode(key);
+    if (isObject(value) && !this.uses.has(key)) {
+      this.#record(key, {});
+      trackFields(value);
     }
-    return changes;
+    if (this.#copying !== undefined) this.#copying = key;
+    return value;
+  }
+
+  getOwnPropertyDescriptor(target: Values, key: string | symbol): PropertyDescriptor | undefined {
+    if (typeof key === "string") this.#decode(key);
+    return Reflect.getOwnPropertyDescriptor(target, key);
+  }
+
+  ownKeys(target: Values): (string | symbol)[] {
+    this.#copying = null;
+    return Reflect.ownKeys(target);
+  }
+
+  defineProperty(target: Values, key: string | symbol, descriptor: PropertyDescriptor): boolean {
+    if (typeof key !== "string") return Reflect.defineProperty(target, key, descriptor);
+    const isSameObject = isObject(descriptor.value) && descriptor.value === target[key];
+    if (!Reflect.defineProperty(target, key, descriptor)) return false;
+    const isCopied = this.#previous !== undefined && this.#previous.#copying === key;
+    if (this.#previous !== undefined && isCopied) this.#previous.#copying = null;
+    if (isSameObject) this.#record(key, { isReassigned: true });
+    else this.#record(key, { isAssigned: true, wasAssigned: true, isCopied, dropped: null });
+    this.#onAssign(key);
+    return true;
+  }
+
+  deleteProperty(target: Values, key: string | symbol): boolean {
+    if (typeof key === "string") this.#record(key, { isAssigned: true, dropped: null });
+    return Reflect.deleteProperty(target, key);
+  }
+
+  /** Replaces the values with stored ones, and decodes only the keys that `isNeeded` selects. */
+  load(entries: Entries, isNeeded: (key: string) => boolean): void {
+    const { values } = this;
+    const methods = Object.getPrototypeOf(values) as object;
+    for (const key of Object.keys(values)) Reflect.deleteProperty(values, key);
+    for (const [key, text] of entries) {
+      if (isReserved(key) || Object.hasOwn(methods, key)) continue;
+      // An assignment alone would replace the prototype.
+      if (key === "__proto__")
+        Object.defineProperty(values, key, { writable: true, enumerable: true, configurable: true });
+      values[key] = isNeeded(key) ? decodeValue(text) : UNDECODED;
+    }
+    this.loaded = entries;
+    this.uses.clear();
+  }
+
+  isAssigned(key: string): boolean {
+    return this.uses.get(key)?.isAssigned === true;
   }
 
   /** An assignment counts without encoding. So does a value that can't be encoded, so that the save reports it. */
   differsFrom(saved: Entries): boolean {
-    for (const key of this.assigned) if (saved.has(key) || this.#get(key) !== undefined) return true;
+    for (const [key, { isAssigned }] of this.uses)
+      if (isAssigned && (saved.has(key) || this.#decode(key) !== undefined)) return true;
     try {
       return this.changesFrom(saved).size > 0;
     } catch {
@@ -84,51 +110,63 @@ export class TrackedValues {
     }
   }
 
-  /** Makes the next save write every key. */
-  assignAll(): void {
-    for (const key of Object.keys(this.values)) this.assigned.add(key);
+  /** Maps each assigned or changed key to its JSON text, or to `undefined` if it was removed. `null` selects all keys. */
+  changesFrom(saved: Entries | null): Map<string, string | undefined> {
+    const changes = new Map<string, string | undefined>();
+    for (const key of saved === null ? Object.keys(this.values) : this.uses.keys()) {
+      const [text, before] = [encodeValue(this.#decode(key)), saved?.get(key)];
+      if (this.isAssigned(key) && text !== undefined) changes.set(key, text);
+      // Another language may have formatted the same value differently.
+      else if (text !== before && text !== encodeValue(decodeValue(before))) changes.set(key, text);
+    }
+    return changes;
   }
 
-  markSaved(): void {
-    this.assigned.clear();
-  }
-
-  /** Replaces the values with those that were just loaded. */
-  load(values: Values): void {
-    for (const key of Object.keys(this.values)) Reflect.deleteProperty(this.values, key);
-    // An assignment would let a stored `__proto__` replace the prototype.
-    for (const [key, value] of Object.entries(values))
-      Object.defineProperty(this.values, key, { value, writable: true, enumerable: true, configurable: true });
-    for (const keys of [this.assigned, this.#exposed, this.#reassigned, this.#copied]) keys.clear();
-  }
-
-  /** Removes what remains of `saved`, even in a list or a copy, and keeps what this request has stored. */
-  dropInherited(saved: Entries, userKey: string | undefined): void {
-    const assigned = userKey === undefined ? this.assigned : this.#written;
-    for (const [key, text] of saved) {
-      if (key === userKey || (assigned.has(key) && !this.#copied.has(key))) continue;
-      const keepsFields = userKey !== undefined && this.#reassigned.has(key);
-      const added = this.#exposed.has(key)
-        ? additions(this.values[key], decodeValue(text), keepsFields, userKey !== undefined)
-        : undefined;
+  /** Removes what remains of `stored`, even in a list or a copy, and keeps what this request has stored. */
+  dropInherited(stored: Entries, userKey: string | undefined): void {
+    const isLogin = userKey !== undefined;
+    for (const [key, text] of stored) {
+      const use = this.uses.get(key);
+      const isOwn = (isLogin ? use?.wasAssigned : use?.isAssigned) && !use?.isCopied;
+      if (key === userKey || isOwn || !Object.hasOwn(this.values, key)) continue;
+      const dropped = decodeValue(text);
+      const added = use && additions(this.values[key], dropped, isLogin && use.isReassigned === true, isLogin);
       if (added === undefined) Reflect.deleteProperty(this.values, key);
       else this.values[key] = added;
+      if (isLogin) this.#record(key, { dropped });
     }
-    this.assignAll();
   }
 
-  #get(key: string): unknown {
-    return Object.hasOwn(this.values, key) ? this.values[key] : undefined;
+  /** Ends a save. Returns the keys that a new user's login has dropped, and whether each contained a flag. */
+  markSaved(): Map<string, boolean> {
+    const dropped = new Map<string, boolean>();
+    for (const [key, use] of this.uses) {
+      if (use.dropped != null) dropped.set(key, losesFlag(use.dropped, this.#decode(key)));
+      [use.isAssigned, use.dropped] = [false, null];
+    }
+    return dropped;
+  }
+
+  #record(key: string, use: KeyUse): void {
+    this.uses.set(key, { ...this.uses.get(key), ...use });
+  }
+
+  #decode(key: string): unknown {
+    if (!Object.hasOwn(this.values, key)) return undefined;
+    if (this.values[key] === UNDECODED) this.values[key] = decodeValue(this.loaded.get(key));
+    return this.values[key];
   }
 }
 
-/** Makes each loaded field an accessor until it is assigned. Unlike a proxy, this works with `structuredClone`. */
+/**
+ * Makes each field an accessor until it is assigned. A comparison can't tell that a login assigned a field its old
+ * value, and that field may restrict the new user. Unlike a proxy, accessors work with `structuredClone`.
+ */
 function trackFields(object: unknown): void {
-  if (typeof object !== "object" || object === null || Array.isArray(object)) return;
-  for (const [name, loaded] of Object.entries(object as Values)) {
+  if (!isObject(object) || Array.isArray(object)) return;
+  for (const [name, loaded] of Object.entries(object)) {
     const set = (value: unknown): void => {
-      if (value !== loaded || typeof value !== "object" || value === null)
-        Object.defineProperty(object, name, { value, writable: true });
+      if (value !== loaded || !isObject(value)) Object.defineProperty(object, name, { value, writable: true });
     };
     Object.defineProperty(object, name, { get: () => loaded, set });
     trackFields(loaded);
@@ -141,23 +179,22 @@ function trackFields(object: unknown): void {
  * with `keepsAssigned`, the fields that were assigned.
  */
 function additions(value: unknown, stored: unknown, keepsFields: boolean, keepsAssigned: boolean): unknown {
-  if (typeof value !== "object" || value === null || typeof stored !== "object" || stored === null)
-    return value === stored && !keepsFields ? undefined : value;
+  if (!isObject(value) || !isObject(stored)) return value === stored && !keepsFields ? undefined : value;
   if (Array.isArray(value)) {
     const storedItems = new Set(Object.values(stored).map(encodeValue));
     const items = value.filter((item) => !storedItems.has(encodeValue(item)));
     return items.length === 0 ? undefined : items;
   }
-  const before = new Map<string, unknown>(Object.entries(stored));
-  const isAssigned = (key: string): boolean => Object.getOwnPropertyDescriptor(value, key)?.writable === true;
-  const fields = Object.entries(value)
-    .map(
-      ([key, item]) =>
-        [
-          key,
-          keepsAssigned && isAssigned(key) ? item : additions(item, before.get(key), keepsFields, keepsAssigned),
-        ] as const,
-    )
-    .filter(([, item]) => item !== undefined);
+  const fields = Object.entries(value).flatMap(([key, item]) => {
+    const isAssigned = keepsAssigned && Object.getOwnPropertyDescriptor(value, key)?.writable === true;
+    const added = isAssigned ? item : additions(item, stored[key], keepsFields, keepsAssigned);
+    return added === undefined ? [] : [[key, added] as const];
+  });
   return fields.length === 0 ? undefined : Object.fromEntries(fields);
+}
+
+/** Whether `value` lacks a Boolean that `stored` has, outside of a list. */
+function losesFlag(stored: unknown, value: unknown): boolean {
+  if (!isObject(stored) || Array.isArray(stored)) return typeof stored === "boolean" && value === undefined;
+  return Object.keys(stored).some((name) => losesFlag(stored[name], isObject(value) ? value[name] : undefined));
 }

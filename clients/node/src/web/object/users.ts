@@ -1,5 +1,5 @@
 /** Finds the user in a session object. */
-import { decodeValue, encodeValue } from "../data/entries.js";
+import { decodeValue, encodeValue } from "../entries.js";
 
 export type Values = Record<string, unknown>;
 
@@ -45,10 +45,8 @@ export class UserKeys {
   retain(values: Values, userId: string | undefined, isProvisional: boolean): User | null {
     const name = this.#path.at(-1) ?? "";
     const holder = this.#path.slice(0, -1).reduce<unknown>((parent, key) => (parent as Values | null)?.[key], values);
-    if (typeof holder === "object" && holder !== null) {
-      const user = (holder as Values)[name];
-      if (!isEmpty(user) && (isProvisional || idOf(user, ID_FIELDS) !== userId)) Reflect.deleteProperty(holder, name);
-    }
+    if (isObject(holder) && !isEmpty(holder[name]) && (isProvisional || idOf(holder[name], ID_FIELDS) !== userId))
+      Reflect.deleteProperty(holder, name);
     for (let user = this.find(values); user !== null; user = this.find(values)) {
       if (user.id === userId) return user;
       // With a full login, a guessed key is ordinary data, which a revocation deletes.
@@ -68,6 +66,10 @@ export function guessUser(values: Values, otherKeys: readonly string[] = []): Us
   return null;
 }
 
+export function isObject(value: unknown): value is Values {
+  return typeof value === "object" && value !== null;
+}
+
 function isEmpty(user: unknown): boolean {
   return user == null || user === false || user === "";
 }
@@ -75,9 +77,6 @@ function isEmpty(user: unknown): boolean {
 /** Reads an object as it will be stored, because a database's record or ID may define `toJSON`. */
 function idOf(value: unknown, fields: readonly string[]): string | null {
   const user = typeof value === "object" ? decodeValue(encodeValue(value)) : value;
-  const id =
-    typeof user === "object" && user !== null
-      ? fields.map((name) => (user as Values)[name]).find((field) => field != null)
-      : user;
+  const id = isObject(user) ? fields.map((name) => user[name]).find((field) => field != null) : user;
   return (typeof id === "string" && id !== "") || typeof id === "number" ? String(id) : null;
 }

@@ -18,7 +18,7 @@ export interface SessionRequest extends express.Request {
   logout(options: { keepSessionInfo?: boolean }, done: Done): void;
 }
 
-/** Its result becomes the JSON response, unless it has responded itself. */
+/** Its result becomes the JSON response, unless it has responded itself. An error can bring its own handler in `page`. */
 export type Handler = (request: SessionRequest, response: express.Response) => unknown;
 
 interface Passport {
@@ -92,6 +92,10 @@ export class Visitor {
         if (!response.headersSent) response.json(value ?? null);
       };
       run().catch(next);
+    });
+    app.use((error: { page?: Handler }, request: express.Request, response: express.Response, next: Done) => {
+      if (error.page === undefined) next(error);
+      else error.page(request as SessionRequest, response);
     });
     const { url, close } = await listen(app);
     t.after(close);

@@ -1,12 +1,14 @@
 import type { ServerResponse } from "node:http";
-import { CurfewError } from "../../errors.js";
-import { reportProblem } from "../../problem.js";
-import { BODY_HEADERS } from "../response-head.js";
+import { CurfewError } from "../errors.js";
+import { reportProblem } from "../problem.js";
+import { send as sendProblem } from "./node-response.js";
 
 type Method = (...args: unknown[]) => unknown;
 
 const OUTPUT_METHODS = ["writeHead", "write", "end", "flushHeaders"] as const;
 const HEADER_METHODS = ["setHeader", "appendHeader", "removeHeader"] as const;
+
+type Methods = Record<(typeof OUTPUT_METHODS | typeof HEADER_METHODS)[number], Method>;
 
 const heldResponses = new WeakSet<ServerResponse>();
 
@@ -22,8 +24,8 @@ export function hasBegun(response: ServerResponse): boolean {
 export function holdResponse(response: ServerResponse, prepare: (status: number) => Promise<unknown> | null): void {
   // During a handshake, Socket.IO passes a stub.
   if (!("once" in response)) return;
-  const methods = response as unknown as Record<(typeof OUTPUT_METHODS | typeof HEADER_METHODS)[number], Method>;
-  const { writeHead, end } = methods;
+  const methods = response as unknown as Methods;
+  const originals = { writeHead: methods.writeHead, end: methods.end };
   let state: "open" | "sending" | "held" | "failed" = "open";
   let isEnded = false;
   let awaited: Promise<unknown> | null = null;
@@ -32,31 +34,22 @@ export function holdResponse(response: ServerResponse, prepare: (status: number)
 
   const release = (next: "open" | "failed"): void => {
     state = next;
-    if (!heldResponses.delete(response)) return;
-    Reflect.deleteProperty(response, "headersSent");
-    Object.assign(response, head);
+    if (heldResponses.delete(response)) Object.assign(response, head);
   };
   const fail = (error: unknown): void => {
     if (state === "failed") return;
     release("failed");
     const isKnown = error instanceof CurfewError;
-    const { status, headers, body } = reportProblem(
-      isKnown ? error : new CurfewError("the session could not be saved", { code: "internal", status: 500 }),
-    );
-    if (!isKnown || response.headersSent) process.emitWarning(error as Error);
-    if (response.headersSent) {
-      response.destroy();
-      return;
-    }
-    for (const name of [...BODY_HEADERS, "location"]) response.removeHeader(name);
-    response.statusMessage = "";
-    writeHead.call(response, status, { ...headers, "content-length": Buffer.byteLength(body) });
-    end.call(response, body);
+    if (!isKnown || response.headersSent) warn(error as Error);
+    if (response.headersSent) return void response.destroy();
+    response.removeHeader("location");
+    const internal = new CurfewError("the session could not be saved", { code: "internal", status: 500 });
+    sendProblem(response, reportProblem(isKnown ? error : internal), originals as unknown as ServerResponse);
   };
-  const resume = (): void => {
+  const resume = (): boolean => {
     release("open");
     for (const call of queue.splice(0)) call();
-    if (!isEnded && !response.writableNeedDrain) response.emit("drain");
+    return !isEnded && !response.writableNeedDrain && response.emit("drain");
   };
   const holdIfNeeded = (status: number): void => {
     let pending;
@@ -67,17 +60,12 @@ export function holdResponse(response: ServerResponse, prepare: (status: number)
     }
     if (pending === null) return;
     state = "held";
-    const all = (awaited = Promise.all([awaited, pending]));
-    all
-      .then(() => {
-        if (awaited === all) resume();
-      })
-      .catch(fail);
+    const all = (awaited = awaited ? Promise.all([awaited, pending]) : pending);
+    all.then(() => awaited === all && resume()).catch(fail);
     if (response.headersSent) return;
     // HTTP/2 has no status messages, and warns if one is read.
     head = { statusCode: status, ...(!("stream" in response) && { statusMessage: response.statusMessage }) };
-    heldResponses.add(response);
-    Object.defineProperty(response, "headersSent", { value: true, configurable: true });
+    freezeHead(response);
   };
   const send = (method: Method | undefined, args: unknown[]): unknown => {
     state = "sending";
@@ -88,10 +76,6 @@ export function holdResponse(response: ServerResponse, prepare: (status: number)
     }
   };
 
-  for (const name of HEADER_METHODS) {
-    const original = methods[name];
-    methods[name] = (...args) => (heldResponses.has(response) ? response : original.apply(response, args));
-  }
   for (const name of OUTPUT_METHODS) {
     const original = methods[name] as Method | undefined;
     methods[name] = (...args) => {
@@ -109,6 +93,22 @@ export function holdResponse(response: ServerResponse, prepare: (status: number)
       return name === "write" ? false : response;
     };
   }
+}
+
+/** Makes the response look started, and ignores changes to its headers, until it is released. */
+function freezeHead(response: ServerResponse): void {
+  const methods = response as unknown as Methods;
+  heldResponses.add(response);
+  Object.defineProperty(response, "headersSent", { get: headersSent, configurable: true });
+  for (const name of HEADER_METHODS) {
+    const original = methods[name];
+    methods[name] = (...args) => (heldResponses.has(response) ? response : original.apply(response, args));
+  }
+}
+
+/** All responses share this getter, so that they keep sharing a hidden class. */
+function headersSent(this: ServerResponse): unknown {
+  return heldResponses.has(this) || Reflect.get(Object.getPrototypeOf(this) as object, "headersSent", this);
 }
 
 function warn(error: Error): void {

@@ -2,31 +2,47 @@
  * The stored form of session data, which all SDKs share: a JSON object whose values are strings of JSON. An SDK
  * therefore never alters a value that it didn't write, for example by rounding a large integer.
  */
-import { isUtf8 } from "../../builtins.js";
-import { CurfewError } from "../../errors.js";
-
-/** Session data that version 0.5.0 wrote contains its own records under these keys. */
-const LEGACY_KEYS = ["curfew:changes", "curfew:sealed"];
+import type { DataChanges } from "../client/api.js";
+import { CurfewError } from "../errors.js";
 
 /** Maps each key to the JSON text of its value. */
 export type Entries = ReadonlyMap<string, string>;
+/** Maps each key to its new JSON text, or to `undefined` to remove it. */
+export type Changes = ReadonlyMap<string, string | undefined>;
 
-export function encodeEntries(entries: Entries): string {
-  return Buffer.from(JSON.stringify(Object.fromEntries(entries))).toString("base64");
-}
+export const NO_ENTRIES: Entries = new Map();
 
-export function decodeEntries(base64: string | null | undefined): Map<string, string> {
-  const bytes = Buffer.from(base64 ?? "", "base64");
-  if (bytes.length === 0) return new Map();
-  const object = isUtf8(bytes) ? decodeValue(bytes.toString()) : null;
+/** Validates the stored form. */
+export function toEntries(object: unknown): Entries {
   if (typeof object !== "object" || object === null || Array.isArray(object)) throw invalidDataError();
   const entries = new Map<string, string>();
   for (const key of Object.keys(object)) {
     const text = (object as Record<string, unknown>)[key];
     if (typeof text !== "string") throw invalidDataError();
-    if (!LEGACY_KEYS.includes(key)) entries.set(key, text);
+    entries.set(key, text);
   }
   return entries;
+}
+
+/** Whether the SDKs use this key for their own records. */
+export function isReserved(key: string): boolean {
+  return key.startsWith("curfew:");
+}
+
+export function applyChanges(entries: Entries, changes: Changes): Entries {
+  const changed = new Map(entries);
+  for (const [key, text] of changes) {
+    if (text === undefined) changed.delete(key);
+    else changed.set(key, text);
+  }
+  return changed;
+}
+
+/** Returns the fields by which the HTTP API describes changes. */
+export function toDataChanges(changes: Changes, clear: boolean): DataChanges {
+  const set = [...changes].filter((change): change is [string, string] => change[1] !== undefined);
+  const remove = [...changes.keys()].filter((key) => changes.get(key) === undefined);
+  return { clear, remove, set: Object.fromEntries(set) };
 }
 
 /** Returns `undefined` for a missing entry. */
@@ -52,8 +68,6 @@ export function encodeValue(value: unknown): string | undefined {
 }
 
 export function invalidDataError(): CurfewError {
-  return new CurfewError(
-    "the session's data is in a different format from the one that the SDK writes; read it through the HTTP API",
-    { code: "session_data_invalid", status: 500 },
-  );
+  const problem = "the session's data is in a different format from the one that the SDK writes";
+  return new CurfewError(`${problem}; read it through the HTTP API`, { code: "session_data_invalid", status: 500 });
 }

@@ -1,5 +1,5 @@
-import type { CallOptions } from "../../client/client.js";
-import { Unavailable } from "../../errors.js";
+import type { CallOptions } from "../client/client.js";
+import { isOutage, Unavailable } from "../errors.js";
 
 /** An outage is forgotten if no check has failed for this long. */
 const OUTAGE_TTL_MS = 10_000;
@@ -48,10 +48,7 @@ export class CircuitBreaker {
     } catch (error) {
       const nowMs = performance.now();
       const pauseMs = isProbe && nowMs - startMs >= SLOW_PROBE_MS ? nowMs - startMs : 0;
-      this.#outage =
-        error instanceof Unavailable && error.status !== 429
-          ? { error, untilMs: nowMs + OUTAGE_TTL_MS, nextProbeMs: nowMs + pauseMs }
-          : null;
+      this.#outage = isOutage(error) ? { error, untilMs: nowMs + OUTAGE_TTL_MS, nextProbeMs: nowMs + pauseMs } : null;
       throw error;
     }
   }
@@ -67,9 +64,8 @@ export class CircuitBreaker {
 
   /** Throws unless a running probe ends the outage in time. */
   async #waitForProbe(outage: Outage): Promise<void> {
-    while (this.#outage === outage && performance.now() < (outage.waitUntilMs ?? 0)) {
+    while (this.#outage === outage && performance.now() < (outage.waitUntilMs ?? 0))
       await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS));
-    }
     // Copy the error, because frameworks add a request's CORS headers to it.
     if (this.#knownOutage(performance.now()) !== null) throw new Unavailable(outage.error.message, outage.error);
   }
