@@ -9,19 +9,18 @@ import json
 import math
 import random
 import re
+import secrets
 import time
-import uuid
 from collections.abc import Generator, Mapping
 from contextvars import ContextVar
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import quote, urlencode
 
 from . import _process
 from ._credentials import Reloadable
 from ._http import NodeError, Request, Response
-from ._request_scope import RequestScope, current_scope
-from ._tracing import trace_headers
+from ._request_scope import current_scope, trace_headers
 from .errors import ApiKeyRefused, CurfewError, EndReason, LoginRequired, RequestRefused, StepUpRequired, Unavailable
 from .settings import STAND_IN_KEY, Settings, key_is_missing
 
@@ -42,9 +41,10 @@ is_probing = ContextVar("is_probing", default=False)
 """While this is set, a call tries each node only once."""
 timeout_max = ContextVar("timeout_max", default=math.inf)
 """Lowers the timeout of calls, in seconds."""
+_encode_json = json.JSONEncoder(ensure_ascii=False, allow_nan=False).encode
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Call:
     method: str
     path: str
@@ -139,7 +139,8 @@ def custom_call(method: str, path: str, body: Mapping[str, Any] | None, bearer: 
     if not path.startswith("/"):
         raise ValueError("path must begin with /")
     path = quote(path, safe="!$%&'()*+,/:;=?@[]")
-    return Call(method.upper(), path, body, bearer, is_write=method.upper() not in ("GET", "HEAD"))
+    is_write = method.upper() not in ("GET", "HEAD") and path != "/v1/sessions/data/read"
+    return Call(method.upper(), path, body, bearer, is_write=is_write)
 
 
 class Nodes:
@@ -167,19 +168,46 @@ def _is_later(position: str, known: str | None) -> bool:
     return cluster != known_cluster or (len(index), index) > (len(known_index), known_index)
 
 
+class PreparedCall:
+    """A call with everything that its attempts share, taken from the caller's context."""
+
+    def __init__(self, call: Call, settings: Settings) -> None:
+        if call.bearer is not None and not re.fullmatch("[!-~]+", call.bearer):
+            raise LoginRequired("the session token contains invalid characters", code="token_invalid", status=401)
+        self.call = call
+        self.body = None if call.body is None else _encode_json(call.body).encode()
+        self.scope = current_scope() if call.is_write else None
+        self.headers = trace_headers()
+        if call.is_write:
+            self.headers["Idempotency-Key"] = secrets.token_hex(16)
+        if self.scope is not None:
+            self.headers["Curfew-Request"] = self.scope.id
+            self.scope.write_count += 1
+        self.seconds = min(settings.timeout, timeout_max.get())
+        self.deadline = time.monotonic() + self.seconds
+        self.is_probe = is_probing.get()
+
+    def read(self, response: Response, nodes: Nodes) -> Any:
+        """Returns the body of a successful response, or otherwise the corresponding error."""
+        result = parse_response(response)
+        if not (isinstance(result, CurfewError) and is_retryable(result)):
+            nodes.record_position(response)
+        return result
+
+
+def is_retryable(error: CurfewError) -> bool:
+    return error.status in RETRYABLE_STATUSES or error.code == "position_ahead"
+
+
 def attempts(
-    call: Call, settings: Settings, nodes: Nodes, api_key: Reloadable[str]
+    prepared: PreparedCall, settings: Settings, nodes: Nodes, api_key: Reloadable[str]
 ) -> Generator[Request | Pause, Response | NodeError | None, Any]:
     """Tries a call on each node in turn until the timeout expires, and returns the response body."""
-    scope = current_scope() if call.is_write else None
-    headers = _headers(call, scope)
-    body = None if call.body is None else _json(call.body)
+    call, seconds, deadline = prepared.call, prepared.seconds, prepared.deadline
     if _process.fake_cluster is not None:
-        return _process.fake_cluster.answer(call, body, settings.audience)
+        return _process.fake_cluster.answer(call, prepared.body, settings.audience)
     if settings.api_key == STAND_IN_KEY:
         raise key_is_missing()
-    seconds = min(settings.timeout, timeout_max.get())
-    deadline = time.monotonic() + seconds
     rounds, progress = 0, -1
     first_reason = ""
     while True:
@@ -191,9 +219,13 @@ def attempts(
                 break
             untried = len(order) - index
             timeout = remaining / min(untried, 2) if call.may_wait else min(remaining / untried, ATTEMPT_SECONDS_MAX)
-            position = {"Curfew-Position": nodes.position} if nodes.position and not call.is_write else {}
-            request = Request(call.method, node, call.path, position, body, timeout)
-            response = yield from _send_in_order(request, headers, call.bearer, api_key, scope)
+            headers = {"Accept": "application/json"}
+            if prepared.body is not None:
+                headers["Content-Type"] = "application/json"
+            if nodes.position and not call.is_write:
+                headers["Curfew-Position"] = nodes.position
+            request = Request(call.method, node, call.path, headers, prepared.body, timeout)
+            response = yield from _send_in_order(request, prepared, api_key)
             if not isinstance(response, Response):
                 first_reason = first_reason or str(response)
                 # The deadline can cut the last attempt short, and that timeout must not hide a certificate error.
@@ -201,9 +233,8 @@ def attempts(
                 nodes.record_failure(node)
                 errors.append(_no_response_error(f"{response}{suffix}"))
                 continue
-            result = _parse_response(response)
+            result = prepared.read(response, nodes)
             if not isinstance(result, CurfewError):
-                nodes.record_position(response)
                 return result
             if (handled := _problem_field(response, "in_progress").get("sessions", -1)) > progress:
                 progress, deadline = handled, time.monotonic() + seconds
@@ -212,33 +243,32 @@ def attempts(
                 break
             if result.code == "position_ahead":
                 nodes.position = None  # The cluster was restored from a backup.
-            elif result.status is not None and result.status not in RETRYABLE_STATUSES:
-                nodes.record_position(response)
-                raise result
-            else:
+            elif is_retryable(result):
                 nodes.record_failure(node)
+            else:
+                raise result
             errors.append(result)
         pause = random.uniform(0.5, 1) * min(PAUSE_MIN_SECONDS * 2**rounds, PAUSE_MAX_SECONDS)
         retry_delays = [error.retry_after for error in errors if error.retry_after is not None]
         if retry_delays and len(retry_delays) == len(errors):
             pause = max(pause, min(retry_delays))
-        if not errors or is_probing.get() or time.monotonic() + pause >= deadline:
+        if not errors or prepared.is_probe or time.monotonic() + pause >= deadline:
             raise errors[-1] if errors else _no_response_error(f"the timeout of {seconds:g} s expired")
         yield Pause(pause)
         rounds += 1
 
 
 def _send_in_order(
-    request: Request, headers: dict[str, str], bearer: str | None, api_key: Reloadable[str], scope: RequestScope | None
+    request: Request, prepared: PreparedCall, api_key: Reloadable[str]
 ) -> Generator[Request, Response | NodeError | None, Response | NodeError | None]:
     """Resends a write that overlapped an operation, unless a revocation followed the start of the request.
 
-    What it adds to ``headers`` also applies to later attempts.
+    The headers that it adds also apply to later attempts.
     """
-    retries = 0
+    retries, headers, scope = 0, prepared.headers, prepared.scope
     while True:
         sent_ms = scope.age_ms() if scope else 0
-        response = yield from _authorize(replace(request, headers={**headers, **request.headers}), bearer, api_key)
+        response = yield from _authorize(request, prepared, api_key)
         if scope is None or not (operation := _problem_field(response, "superseded_by")):
             return response
         # The node measured the operation's age at some time between the two readings.
@@ -261,36 +291,21 @@ def _problem_field(response: Response | NodeError | None, name: str) -> dict[str
 
 
 def _authorize(
-    request: Request, bearer: str | None, api_key: Reloadable[str]
+    request: Request, prepared: PreparedCall, api_key: Reloadable[str]
 ) -> Generator[Request, Response | NodeError | None, Response | NodeError | None]:
     """Sends a request, and repeats it if the API key was rejected and its file contains a new one."""
+    bearer = prepared.call.bearer
     while True:
         key = api_key.value
-        response = yield replace(request, headers={**request.headers, "Authorization": f"Bearer {bearer or key}"})
+        headers = {**request.headers, **prepared.headers, "Authorization": f"Bearer {bearer or key}"}
+        response = yield Request(request.method, request.node, request.path, headers, request.body, request.timeout)
         if bearer is not None or not isinstance(response, Response) or response.status not in (401, 403):
             return response
-        if not (isinstance(_parse_response(response), ApiKeyRefused) and api_key.reload(key)):
+        if not (isinstance(parse_response(response), ApiKeyRefused) and api_key.reload(key)):
             return response
 
 
-def _headers(call: Call, scope: RequestScope | None) -> dict[str, str]:
-    if call.bearer is not None and not re.fullmatch("[!-~]+", call.bearer):
-        raise LoginRequired("the session token contains invalid characters", code="token_invalid", status=401)
-    headers = {"Accept": "application/json", **trace_headers()}
-    if call.body is not None:
-        headers["Content-Type"] = "application/json"
-    if call.is_write:
-        headers["Idempotency-Key"] = str(uuid.uuid4())
-    if scope is not None:
-        headers["Curfew-Request"] = scope.id
-    return headers
-
-
-def _json(body: Mapping[str, Any]) -> bytes:
-    return json.dumps(body, ensure_ascii=False, allow_nan=False).encode()
-
-
-def _parse_response(response: Response) -> Any:
+def parse_response(response: Response) -> Any:
     """Returns the body of a successful response, or otherwise the corresponding error."""
     body = response.json()
     if 200 <= response.status < 300 and (body is not None or response.status == 204):

@@ -1,10 +1,10 @@
 """Keeps requests from piling up during an outage."""
 
-import contextlib
 import copy
 import threading
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any
 
 from ._calls import is_probing
 from .errors import CurfewError, Unavailable
@@ -32,14 +32,17 @@ class CircuitBreaker:
         self._next_probe_at = 0.0
         self._wait_until = 0.0
 
-    @contextlib.asynccontextmanager
-    async def guard(self, sleep: Sleep) -> AsyncIterator[None]:
-        """Wraps one call to the nodes."""
+    async def guard[T](self, call: Coroutine[Any, Any, T], sleep: Sleep) -> T:
+        """Makes one call to the nodes."""
         start = time.monotonic()
-        is_probe = await self._admit(start, sleep)
-        previous = is_probing.set(is_probe)
         try:
-            yield
+            is_probe = self._error is not None and await self._admit(start, sleep)
+        except BaseException:
+            call.close()
+            raise
+        try:
+            with is_probing.set(is_probe):
+                result = await call
         except CurfewError as error:
             with self._lock:
                 # The copy has no traceback, which would keep the request's credentials in memory.
@@ -49,15 +52,13 @@ class CircuitBreaker:
                 elapsed = self._failed_at - start
                 self._next_probe_at = self._failed_at + (elapsed if is_probe and elapsed >= SLOW_PROBE_SECONDS else 0)
             raise
-        else:
-            with self._lock:
-                self._error = None
-        finally:
-            is_probing.reset(previous)
+        with self._lock:
+            self._error = None
+        return result
 
-    def guard_write(self, sleep: Sleep) -> contextlib.AbstractAsyncContextManager[None]:
+    def guard_write[T](self, call: Coroutine[Any, Any, T], sleep: Sleep) -> Awaitable[T]:
         """Applies only during a known outage. A failed write doesn't start one, because checks may still work."""
-        return contextlib.nullcontext() if self._known_outage(time.monotonic()) is None else self.guard(sleep)
+        return call if self._known_outage(time.monotonic()) is None else self.guard(call, sleep)
 
     def _known_outage(self, now: float) -> CurfewError | None:
         is_over = self._error is None or now - self._failed_at >= OUTAGE_TTL_SECONDS or self._is_cluster_up()

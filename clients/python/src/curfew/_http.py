@@ -8,6 +8,7 @@ import contextlib
 import encodings.idna  # noqa: F401 - see Sender
 import http.client
 import json
+import math
 import socket
 import ssl
 import time
@@ -19,6 +20,7 @@ from typing import Any, NamedTuple
 import aiohttp
 from yarl import URL
 
+from ._connect import connect, seconds_until
 from ._credentials import Reloadable
 from ._process import PerProcess
 from ._process.forks import enter_openssl, leave_openssl
@@ -26,6 +28,8 @@ from ._process.forks import enter_openssl, leave_openssl
 CONNECT_SECONDS_MAX = 1.0
 BODY_MAX = 64 * 1024 * 1024
 CHUNK_BYTES_MAX = 64 * 1024
+HEADERS_MAX = 100
+TIMEOUT_PRECISION_SECONDS = 0.01
 KEEP_ALIVE_SECONDS = 30.0
 KEEP_ALIVE_MAX = 20
 _CLOSED_ERRORS = (ConnectionError, ssl.SSLError)
@@ -36,7 +40,7 @@ class NodeError(Exception):
     """A node did not return a complete response. The request may still have been applied."""
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Request:
     method: str
     node: str
@@ -167,11 +171,14 @@ class Sender:
 
     def _new_connection(self, request: Request) -> http.client.HTTPConnection:
         scheme, _, host = request.node.partition("://")
-        timeout = min(request.timeout, CONNECT_SECONDS_MAX)
         if scheme == "http":
-            return http.client.HTTPConnection(host, timeout=timeout)
-        enter_openssl()
-        return http.client.HTTPSConnection(host, timeout=timeout, context=self._context())
+            connection = http.client.HTTPConnection(host)
+        else:
+            enter_openssl()
+            connection = http.client.HTTPSConnection(host, context=self._context())
+        deadline = time.monotonic() + request.timeout
+        vars(connection)["_create_connection"] = lambda address, *_: connect(address, deadline, CONNECT_SECONDS_MAX)
+        return connection
 
 
 def _take_connection(idle: list[tuple[Stream, float]]) -> http.client.HTTPConnection | None:
@@ -185,17 +192,59 @@ def _take_connection(idle: list[tuple[Stream, float]]) -> http.client.HTTPConnec
 
 
 def _exchange(connection: http.client.HTTPConnection, request: Request) -> Stream:
+    """Sends the request in one write, because each system call hands the interpreter to another thread."""
+    deadline = time.monotonic() + request.timeout
     try:
         if connection.sock is None:
             connection.connect()
         sock = connection.sock
-        sock.settimeout(request.timeout)
+        if abs((sock.gettimeout() or math.inf) - (timeout := seconds_until(deadline))) > TIMEOUT_PRECISION_SECONDS:
+            sock.settimeout(timeout)
         with contextlib.suppress(*_CLOSED_ERRORS):  # A node can reject a request without reading its body.
-            connection.request(request.method, request.path, request.body, request.headers)
-        return Stream(connection.getresponse(), connection, sock)
+            sock.sendall(_serialize(request))
+        response = _Response(sock, method=request.method)
     except BaseException:
         connection.close()
         raise
+    try:
+        response.begin()
+    except BaseException:
+        Stream(response, connection, sock).close()
+        raise
+    if response.will_close:
+        connection.close()  # The response keeps the socket open until it is closed too.
+    return Stream(response, connection, sock)
+
+
+def _serialize(request: Request) -> bytes:
+    body = request.body or b""
+    lines = [f"{request.method} {request.path} HTTP/1.1", f"Host: {URL(request.node).host_port_subcomponent}"]
+    lines += [f"{name}: {value}" for name, value in request.headers.items()]
+    if body or request.method not in ("GET", "HEAD"):
+        lines.append(f"Content-Length: {len(body)}")
+    if not "".join(lines).isprintable():
+        raise ValueError("the request's method, path, or headers contain a control character")
+    return "\r\n".join((*lines, "\r\n")).encode() + body
+
+
+class _Response(http.client.HTTPResponse):
+    """Reads the headers without the ``email`` package, which would take longer than the rest of a call."""
+
+    def begin(self: Any) -> None:
+        version, self.status, self.reason = self._read_status()
+        headers = self.headers = {}
+        for _ in range(HEADERS_MAX):
+            name, has_value, value = self.fp.readline(CHUNK_BYTES_MAX).decode("latin-1").partition(":")
+            if not has_value:
+                break
+            headers.setdefault(name.lower(), value.strip())
+        if name not in ("\r\n", "\n"):
+            raise NodeError("the response's headers are not valid")
+        self.chunked, self.chunk_left = headers.get("transfer-encoding", "").lower() == "chunked", None
+        length = "0" if self.status in (204, 304) or self._method == "HEAD" else headers.get("content-length", "")
+        self.length = int(length) if length.isdecimal() and len(length) < 20 and not self.chunked else None
+        has_end = self.chunked or self.length is not None
+        self.will_close = not has_end or version != "HTTP/1.1" or "close" in headers.get("connection", "").lower()
 
 
 class _LoopSession(NamedTuple):

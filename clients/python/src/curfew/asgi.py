@@ -4,30 +4,31 @@ Wrap the application in :class:`CurfewMiddleware`. A handler then finds the sess
 :class:`~curfew.web.AsyncSession`, in ``request.state.curfew``, which is ``scope["state"]["curfew"]``.
 """
 
+import asyncio
+import contextlib
+import copy
 import functools
 import inspect
 import sys
 from annotationlib import Format
 from collections.abc import Awaitable, Callable
-from typing import Any, NoReturn, Unpack, overload
-from urllib.parse import quote
+from typing import Any, NoReturn, Unpack
 
-from ._request_scope import within
-from ._tracing import traced
-from .errors import CurfewError, Unavailable
+from ._request_scope import Header
+from .errors import CurfewError, LoginRequired
 from .settings import settings_error
-from .types import AcrName
-from .web import AsyncSession, Web, WebOptions, WebRequest, litestar_cache, response_for_error
-from .web._asgi_session import MAX_AGE_SECONDS, AsgiSession, ForeignSession
-from .web.app import check_seconds
-from .web.asgi_response import Response, Socket, close_socket, send_response, send_with_cors
-from .web.asgi_routes import refuse_other_sessions, refuse_unreachable_guards
-from .web.connection import can_abort_asgi, reset_asgi
-from .web.data._user_keys import check_session_options
+from .web import AsyncSession, PlainResponse, Web, WebOptions, WebRequest, caches, response_for_error
 from .web.devices import BODY_MAX
 from .web.devices import devices as show_devices
-from .web.guard import Guard, decorate, is_bound_to_its_name
+from .web.guard import LAYERS_MAX, Guard, guard_decorator, is_bound_to_its_name, refuse_unreachable_guards
+from .web.nodes import log
+from .web.objects.asgi import AsgiSession, Headers, refuse_other_sessions
+from .web.objects.lifetime import Expiry
+from .web.objects.user_keys import check_session_options, refuse_foreign_login
 from .web.request import WEBSOCKET
+from .web.settings import check_seconds
+from .web.state import Phase
+from .web.streams import SessionHasEnded
 
 # Each framework defines these types differently.
 type Scope = Any
@@ -36,6 +37,10 @@ type Send = Any
 App = Callable[[Scope, Receive, Send], Awaitable[None]]
 
 __all__ = ["AsyncSession", "CurfewMiddleware", "devices", "login_required", "session_of"]
+MAX_AGE_SECONDS = 14 * 86400
+"""The default of Starlette's ``SessionMiddleware``."""
+WATCH_AFTER_SECONDS = 0.1
+"""Most responses finish sooner and never need a watch."""
 _STARLETTE_OPTIONS = {
     "secret_key": "remove it, because the cookie holds no data to sign",
     "https_only": "use secure instead",
@@ -64,160 +69,340 @@ class CurfewMiddleware:
         path: str = "/",
         **options: Unpack[WebOptions],
     ) -> None:
-        self._path = path
-        self._stores_session = session
-        self._user_key = user_key
-        self._max_age = max_age
-        self._app = app
-        self._options = options
-        self._has_patched_litestar = False
-        self._has_checked_routes = False
+        self._app, self._options, self._path = app, options, path
+        self._stores_session, self._user_key = session, user_key
+        self._lifetime = Expiry(max_age, max_age is not None and options.get("remember") is not False)
+        self._has_checked_app = False
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Handles an HTTP request, a WebSocket, or the application's lifespan events."""
+        if scope["type"] not in ("http", "websocket"):
+            await (self._serve_lifespan if scope["type"] == "lifespan" else self._app)(scope, receive, send)
+            return
+        if not self._has_checked_app:  # Lifespan events may be disabled, or their handlers may add routes.
+            await self._check_app(scope)
+            self._has_checked_app = True
+        web, request = self._web, _request(scope)
+        with request.scope:
+            try:
+                session = AsyncSession(web, await web.enter(request, web.async_nodes), web.async_nodes)
+                # Error handlers outside this middleware read the scope. A server may share `state` between requests.
+                scope["state"] = {**scope.get("state", {}), "curfew": session}
+                if self._stores_session:
+                    await AsgiSession(session, scope, self._user_key, self._lifetime).load()
+                else:
+                    _check_foreign_session(scope)
+            except CurfewError as error:
+                if (response := response_for_error(error, request, web.login_url)) is None:
+                    raise
+                await _reject(response, self._app, scope, receive, send)
+                return
+            kind = _Response if scope["type"] == "http" else _Socket
+            await kind(session, self._app, scope, receive, send).serve()
 
     @functools.cached_property
     def _web(self) -> Web:
-        check_session_options(self._stores_session, self._user_key)
-        if check_seconds("max_age", self._max_age) != MAX_AGE_SECONDS and not self._stores_session:
-            raise settings_error("max_age requires session=True; use lifetime_seconds instead")
         options: Any = self._options.copy()
+        check_session_options(self._stores_session, self._user_key)
+        if check_seconds("max_age", self._lifetime.seconds) != MAX_AGE_SECONDS and not self._stores_session:
+            raise settings_error("max_age requires session=True; use lifetime_seconds instead")
         if self._path != "/":
             raise settings_error('the cookie\'s path is always "/"; remove path')
-        for name, advice in _STARLETTE_OPTIONS.items():
-            if name in options:
-                raise settings_error(f"there is no setting {name}; {advice}")
+        for name in options.keys() & _STARLETTE_OPTIONS:
+            raise settings_error(f"there is no setting {name}; {_STARLETTE_OPTIONS[name]}")
         if isinstance(options.get("same_site"), str):
             options["same_site"] = options["same_site"].lower()
-        if self._max_age is None:
+        if self._lifetime.seconds is None:
             if options.get("remember"):
                 raise settings_error("max_age=None contradicts remember=True; remove one of them")
             options["remember"] = False
         return Web(**options)
 
-    def _check_app(self, scope: Scope) -> None:
+    async def _check_app(self, scope: Scope) -> None:
+        checks_caches = self._web.check_caches
         refuse_unreachable_guards(self._app, scope.get("app"))
         if self._stores_session:
             refuse_other_sessions(self._app, scope.get("app"))
-
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Handles an HTTP request, a WebSocket, or the application's lifespan events."""
-        if scope["type"] == "lifespan":
-            await self._serve_lifespan(scope, receive, send)
-        elif scope["type"] in ("http", "websocket"):
-            request = _request(scope)
-            with traced(request.header), within(request.scope):
-                await self._serve(request, scope, receive, send)
-        else:
-            await self._app(scope, receive, send)
+        if "litestar" in sys.modules:
+            caches.patch_litestar()
+            if checks_caches:
+                await caches.check_litestar()
+                self._web.check_caches = False
 
     async def _serve_lifespan(self, scope: Scope, receive: Receive, send: Send) -> None:
         try:
-            web = self._web
-            self._check_app(scope)
-            await self._patch_litestar()
+            await self._check_app(scope)
         except CurfewError as error:  # A setting is invalid. The server reports the error and exits.
             await receive()
             await send({"type": "lifespan.startup.failed", "message": str(error)})
             raise  # Starlette's test client waits for this.
-        web.request_verifier.start()
+        self._web.request_verifier.start()
         await self._app(scope, receive, send)
-        await web.close_connections()
+        await self._web.close_connections()
 
-    async def _patch_litestar(self) -> None:
-        if "litestar" in sys.modules and not self._has_patched_litestar:
-            litestar_cache.exclude_personalized_pages()
-            if self._web.check_caches:
-                await litestar_cache.check()
-            self._has_patched_litestar = True
 
-    async def _serve(self, request: WebRequest, scope: Scope, receive: Receive, send: Send) -> None:
-        await self._patch_litestar()
-        if not self._has_checked_routes:  # Lifespan events may be disabled, or their handlers may add routes.
-            self._check_app(scope)
-            self._has_checked_routes = True
+class _Connection:
+    """Forwards an application's messages, and stops them when the session ends."""
+
+    _watcher: asyncio.TimerHandle | asyncio.Task[None] | None = None
+    _is_stopped = False
+
+    def __init__(self, session: AsyncSession, app: App, scope: Scope, receive: Receive, send: Send) -> None:
+        self._session, self._state, framework = session, session.state, session.state.framework
+        self._object = framework if isinstance(framework, AsgiSession) else None
+        self._app, self._scope, self._receive, self._send = app, scope, receive, send
+
+    async def _save_logout(self) -> None:
+        """Applies a logout that no save has, even if the server cancels the request."""
+        if self._object is None:
+            _check_foreign_session(self._scope)
+        elif self._object.has_pending_logout():
+            has_failed = self._scope["type"] == "http" and not self._state.has_begun
+            await asyncio.shield(self._object.save_logout(has_failed=has_failed))
+
+    def _stop_watching(self) -> None:
+        if self._watcher is not None:
+            self._watcher.cancel()
+            self._watcher = None
+
+
+class _Response(_Connection):
+    _is_replaced = False
+    """Whether a Curfew error response replaced the application's response."""
+
+    async def serve(self) -> None:
+        handlers, self._task = self._session.web.handlers.get(), asyncio.current_task()
+        handlers.add(self._state)
         try:
-            state = await self._web.enter(request, self._web.async_nodes)
-            session = AsyncSession(self._web, state, self._web.async_nodes)
-            scope = {**scope, "state": {**scope.get("state", {}), "curfew": session}}
-            session_object = await self._load_session_object(session, scope)
-        except CurfewError as error:
-            await self._reject(error, request, scope, receive, send)
-            return
-        if scope["type"] == "http":
-            self._web.begin_handler(state)
-            try:
-                await Response(session, self._app, scope, receive, send, session_object).serve()
-                await session_object.save_logout()
-            finally:
-                self._web.end_handler(state)
-                session_object.close()
-            return
-        socket = Socket(session, receive, send, session_object.save_logout)
-        try:
-            try:
-                await self._app(scope, socket.receive, socket.send)
-            finally:
-                await session_object.save_logout()
-        except Exception as error:
-            if socket.is_aborted:
-                return
-            if not isinstance(error, CurfewError) or response_for_error(error, request) is None:
+            await self._app(self._scope, self._receive, self._forward)
+        except asyncio.CancelledError:
+            # The server may have canceled the task too.
+            if not self._is_stopped or (self._task and self._task.uncancel() > 0):
                 raise
-            if state.has_begun:
-                await close_socket(socket.send, _close_code(error))
-            else:
-                await self._reject(error, request, scope, receive, send)
+        except Exception as error:
+            is_handled = self._is_stopped or (self._is_replaced and isinstance(error, CurfewError))
+            if not is_handled and (self._state.has_begun or not await self._send_error(error, [])):
+                raise
         finally:
-            socket.close()
+            self._stop_watching()
+            handlers.discard(self._state)
+            await self._save_logout()
+            if self._object is not None:
+                self._object.close()
+        if self._is_stopped:
+            await self._end()
 
-    async def _load_session_object(self, session: AsyncSession, scope: Scope) -> AsgiSession | ForeignSession:
-        if not self._stores_session:
-            return ForeignSession(scope)
-        session_object = AsgiSession(session, scope, self._user_key, self._max_age)
-        await session_object.load()
-        return session_object
+    async def _forward(self, message: Any) -> None:
+        await self._session.wait_for_check()
+        if self._is_stopped:
+            raise SessionHasEnded
+        if self._is_replaced:
+            return
+        if message["type"] == "http.response.start":
+            await self._start(message)
+            return
+        if self._state.has_unstarted_check():
+            await asyncio.sleep(0)  # A task may be about to start it.
+            if self._state.has_unstarted_check():
+                self._state.refuse_missing_await()
+        if not message.get("more_body"):
+            self._stop_watching()
+        await self._send(message)
 
-    async def _reject(
-        self, error: CurfewError, request: WebRequest, scope: Scope, receive: Receive, send: Send
-    ) -> None:
-        response = response_for_error(error, request, self._web.login_url)
-        if response is None:
-            raise error
-        if scope["type"] == "http":
-            await send_with_cors(response, self._app, scope, receive, send)
-        elif "websocket.http.response" in (scope.get("extensions") or {}):
-            await send_response(response, send, kind="websocket.http")
+    async def _start(self, message: Any) -> None:
+        headers = [(bytes(name).lower(), bytes(value)) for name, value in message.get("headers", ())]
+        # Starlette and Litestar send their 500 while they handle the error.
+        error = raised if isinstance(raised := sys.exception(), CurfewError) else self._state.error
+        if message["status"] == 500 and await self._send_error(error, headers):
+            return
+        try:
+            if self._object is None:
+                _check_foreign_session(self._scope)
+            else:
+                await self._object.save_response(message["status"], headers)
+        except CurfewError as failure:
+            if not await self._send_error(failure, headers):
+                raise
+            return
+        if self._state.has_login and self._watcher is None:
+            self._watcher = asyncio.get_running_loop().call_later(WATCH_AFTER_SECONDS, self._watch)
+        await self._send_with_session_headers({**message, "headers": headers})
+
+    async def _send_error(self, error: BaseException | None, original_headers: Headers) -> bool:
+        """Sends the response for a Curfew error. Returns whether one was sent."""
+        request, login_url = self._state.request, self._state.settings.login_url
+        if not isinstance(error, CurfewError) or (response := response_for_error(error, request, login_url)) is None:
+            return False
+        for name, value in original_headers:
+            if name.startswith((b"access-control-", b"vary")):
+                response.headers[name.decode("latin-1")] = value.decode("latin-1")
+        await _reject(response, self._app, self._scope, self._receive, self._send_with_session_headers)
+        self._is_replaced = True
+        return True
+
+    async def _send_with_session_headers(self, message: Any) -> None:
+        if message["type"] == "http.response.start":
+            changes, cookies = self._state.finish(_lookup(message["headers"]))
+            added = [*changes.items(), *(("set-cookie", cookie) for cookie in cookies)]
+            replaced = {name.lower().encode() for name in changes}
+            message["headers"] = [pair for pair in message["headers"] if pair[0] not in replaced]
+            message["headers"] += [(name.lower().encode(), value.encode("latin-1")) for name, value in added if value]
+        await self._send(message)
+
+    def _watch(self) -> None:
+        self._watcher = asyncio.create_task(self._cancel_when_session_ends())
+
+    async def _cancel_when_session_ends(self) -> None:
+        try:
+            await self._session.wait_until_abort()
+        except Exception:
+            log.exception("cannot watch the session of a response, so the response is aborted")
+        self._is_stopped = True
+        if self._task is not None:
+            self._task.cancel()
+
+    async def _end(self) -> None:
+        try:
+            self._session.end_response()
+        except SessionHasEnded:
+            with contextlib.suppress(SessionHasEnded):
+                await self._send(_AbortingMessage(type="http.response.body", body=b"", more_body=True))
+            raise
+        await self._send({"type": "http.response.body", "body": b"", "more_body": False})
+
+
+class _AbortingMessage(dict[str, Any]):
+    """A body message that raises when it is read.
+
+    An outer Starlette ``BaseHTTPMiddleware`` would otherwise complete the response before propagating the error.
+    """
+
+    def get(self, *_: object) -> NoReturn:
+        raise SessionHasEnded
+
+
+class _Socket(_Connection):
+    async def serve(self) -> None:
+        try:
+            try:
+                await self._app(self._scope, self._receive_message, self._forward)
+            finally:
+                await self._save_logout()
+        except Exception as error:
+            if self._is_stopped:
+                return
+            if not isinstance(error, CurfewError) or not (response := response_for_error(error, self._state.request)):
+                raise
+            if self._state.has_begun:
+                await _close_socket(self._forward, _close_code(response.status))
+            else:
+                await _reject(response, self._app, self._scope, self._receive, self._send)
+        finally:
+            self._stop_watching()
+
+    async def _receive_message(self) -> Any:
+        message = await self._receive()
+        await self._session.wait_for_check()
+        return {"type": "websocket.disconnect", "code": self._code} if self._is_stopped else message
+
+    async def _forward(self, message: Any) -> None:
+        await self._session.wait_for_check()
+        if self._is_stopped:
+            raise SessionHasEnded
+        await self._save_logout()
+        self._state.begin_response(Phase.EVENTS)
+        if message["type"] == "websocket.close":
+            self._stop_watching()
+        await self._send(message)
+        if message["type"] == "websocket.accept" and self._state.has_login:
+            self._watcher = asyncio.create_task(self._close_when_session_ends())
+
+    async def _close_when_session_ends(self) -> None:
+        await self._session.ended()
+        has_ended = isinstance(self._state.end, LoginRequired | None)
+        self._is_stopped, self._code = True, _close_code(401 if has_ended else 503)
+        await _close_socket(self._send, self._code, "the session has ended" if has_ended else "try again later")
+
+
+def _close_code(status: int) -> int:
+    return 1013 if status == 503 else 1008
+
+
+async def _close_socket(send: Send, code: int, reason: str = "") -> None:
+    """Daphne rejects codes 1001 to 2999, so 1008 becomes 4008 there."""
+    try:
+        await send({"type": "websocket.close", "code": code, "reason": reason})
+    except Exception as error:
+        if "close code" not in str(error):
+            raise
+        await send({"type": "websocket.close", "code": code + 3000, "reason": reason})
+
+
+async def _reject(response: PlainResponse, app: Any, scope: Scope, receive: Receive, send: Send) -> None:
+    """Sends an error response through the application's Starlette or Litestar CORS middleware, if any."""
+    if scope["type"] == "websocket" and "websocket.http.response" not in (scope.get("extensions") or {}):
+        await _close_socket(send, _close_code(response.status))
+        return
+    respond = functools.partial(_send_response, response)
+    for _ in range(LAYERS_MAX if scope.get("method", "OPTIONS") != "OPTIONS" else 0):
+        if any(base.__name__ == "CORSMiddleware" for base in type(app).__mro__):
+            cors = copy.copy(app)
+            cors.app, respond = respond, cors
+            break
+        if hasattr(app, "build_middleware_stack"):
+            app = app.middleware_stack or app.build_middleware_stack()
         else:
-            await close_socket(send, _close_code(error))
+            app = getattr(app, "asgi_handler", None) or getattr(app, "app", None)
+    await respond(scope, receive, send)
 
 
-def _close_code(error: CurfewError) -> int:
-    return 1013 if isinstance(error, Unavailable) else 1008
+async def _send_response(response: PlainResponse, scope: Scope, _receive: Receive, send: Send) -> None:
+    kind = "http" if scope["type"] == "http" else "websocket.http"
+    pairs = [*response.headers.items(), ("content-length", str(len(response.body)))]
+    headers = [(name.lower().encode(), value.encode()) for name, value in pairs]
+    await send({"type": f"{kind}.response.start", "status": response.status, "headers": headers})
+    await send({"type": f"{kind}.response.body", "body": response.body})
 
 
-@overload
-def login_required(app: App, *, acr: AcrName | None = None, max_age_seconds: int | None = None) -> App: ...
-@overload
-def login_required(*, acr: AcrName | None = None, max_age_seconds: int | None = None) -> Callable[..., App]: ...
-def login_required(
-    app: App | None = None, *, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn
-) -> Any:
+def _check_foreign_session(scope: Scope) -> None:
+    if isinstance(values := scope.get("session"), dict):
+        refuse_foreign_login(values)
+
+
+def _request(scope: Scope) -> WebRequest:
+    header, (client, *_) = _lookup(scope["headers"]), scope.get("client") or [None]
+    method, scheme = scope.get("method", WEBSOCKET), scope.get("scheme", "http")
+    version, query = scope.get("http_version", "1.1"), scope.get("query_string", b"").decode("latin-1")
+    return WebRequest(method, scheme, header("host") or "", scope["path"], client, header, version, query, dict(scope))
+
+
+def _lookup(pairs: Headers) -> Header:
+    headers = dict(pairs)
+    if len(headers) < len(pairs):
+        values: dict[bytes, list[bytes]] = {}
+        for name, value in pairs:
+            values.setdefault(name, []).append(value)
+        headers = {name: (b"; " if name == b"cookie" else b", ").join(each) for name, each in values.items()}
+    return lambda name: None if (value := headers.get(name.encode())) is None else value.decode("latin-1")
+
+
+@guard_decorator
+def login_required(guard: Guard, app: App) -> App:
     """Restricts an ASGI application, or part of one, to logged-in users. Takes the same options as ``require``."""
-    guard = Guard.of(acr, max_age_seconds, unknown)
+    if _is_view(app):
+        problem = (
+            f"login_required from curfew.asgi wraps an application with (scope, receive, send), and {app.__name__}"
+        )
+        raise settings_error(
+            f"{problem} is a view; pass the guard as route middleware, or call the session's `require`"
+        )
 
-    def protect(app: App) -> App:
-        if _is_view(app):
-            raise settings_error(
-                f"login_required from curfew.asgi wraps an application with (scope, receive, send), and {app.__name__} "
-                "is a view; pass the guard as route middleware, or call the session's `require` in the view"
-            )
+    async def guarded(scope: Scope, receive: Receive, send: Send) -> None:
+        if scope["type"] in ("http", "websocket"):
+            await session_of(scope).check(guard)
+        await app(scope, receive, send)
 
-        async def guarded(scope: Scope, receive: Receive, send: Send) -> None:
-            if scope["type"] in ("http", "websocket"):
-                await session_of(scope).check(guard)
-            await app(scope, receive, send)
-
-        return guarded
-
-    return decorate(protect, app)
+    return guarded
 
 
 def _is_view(app: App) -> bool:
@@ -230,19 +415,12 @@ def _is_view(app: App) -> bool:
     return not may_be_asgi and all(parameter.kind is not parameter.VAR_POSITIONAL for parameter in parameters.values())
 
 
-async def _read_body(receive: Receive, max_bytes: int) -> bytes:
-    body = b""
-    while len(body) <= max_bytes:
-        message = await receive()
-        body += message.get("body", b"")
-        if not message.get("more_body"):
-            break
-    return body[:max_bytes]
-
-
 async def devices(scope: Scope, receive: Receive, send: Send) -> None:
     """The "Your devices" page, as an ASGI application."""
-    await send_response(await show_devices(session_of(scope), await _read_body(receive, BODY_MAX)), send)
+    body, message = b"", {"more_body": True}
+    while message.get("more_body") and len(body) <= BODY_MAX:
+        body += (message := await receive()).get("body", b"")
+    await _send_response(await show_devices(session_of(scope), body[:BODY_MAX]), scope, receive, send)
 
 
 def session_of(scope: Any) -> AsyncSession:
@@ -251,24 +429,3 @@ def session_of(scope: Any) -> AsyncSession:
     if not isinstance(session, AsyncSession):
         raise RuntimeError("this request did not pass through CurfewMiddleware; add it to the application")
     return session
-
-
-def _request(scope: Scope) -> WebRequest:
-    def header(name: str) -> str | None:
-        key = name.encode()
-        values = [value.decode("latin-1") for header_name, value in scope["headers"] if header_name == key]
-        return ("; " if name == "cookie" else ", ").join(values) if values else None
-
-    query = scope.get("query_string", b"").decode("latin-1")
-    client = scope.get("client")
-    return WebRequest(
-        method=scope.get("method", WEBSOCKET),
-        scheme=scope.get("scheme", "http"),
-        host=header("host") or "",
-        path=quote(scope["path"]) + (f"?{query}" if query else ""),
-        client=client[0] if client else None,
-        header=header,
-        http_version=scope.get("http_version", "1.1"),
-        reset=functools.partial(reset_asgi, scope),
-        can_abort=functools.partial(can_abort_asgi, scope),
-    )

@@ -147,7 +147,8 @@ class Client:
         return self._call(calls.custom_call(method, path, body, bearer))
 
     def _call(self, call: calls.Call) -> Any:
-        steps = calls.attempts(call, self._settings, self._nodes, self._credentials.api_key)
+        prepared = calls.PreparedCall(call, self._settings)
+        steps = calls.attempts(prepared, self._settings, self._nodes, self._credentials.api_key)
         outcome: Response | NodeError | None = None
         while True:
             try:
@@ -189,7 +190,7 @@ class AsyncClient:
         self._nodes = calls.Nodes(self._settings.nodes)
         self._credentials = Credentials(self._settings)
         self._sender = AsyncSender(self._credentials.ssl_context, self._credentials.ca)
-        self._batcher = Batcher(self._sender.send)
+        self._batcher = Batcher(self._send)
 
     async def start(self, user_id: str | None = None, **options: Unpack[StartRequest]) -> SessionAnswer:
         """See :meth:`Client.start`."""
@@ -254,7 +255,10 @@ class AsyncClient:
         return await self._call(calls.custom_call(method, path, body, bearer))
 
     async def _call(self, call: calls.Call) -> Any:
-        steps = calls.attempts(call, self._settings, self._nodes, self._credentials.api_key)
+        return await self._batcher.send(calls.PreparedCall(call, self._settings))
+
+    async def _send(self, prepared: calls.PreparedCall) -> Any:
+        steps = calls.attempts(prepared, self._settings, self._nodes, self._credentials.api_key)
         outcome: Response | NodeError | None = None
         while True:
             try:
@@ -266,7 +270,7 @@ class AsyncClient:
                 await asyncio.sleep(step.seconds)
             else:
                 try:
-                    outcome = await self._batcher.send(step)
+                    outcome = await self._sender.send(step)
                 except NodeError as error:
                     outcome = error
 

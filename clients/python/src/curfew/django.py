@@ -6,73 +6,57 @@ Add ``"curfew.django.CurfewMiddleware"`` to ``MIDDLEWARE``. A view then finds th
 Names outside ``__all__`` are internal.
 """
 
+import dataclasses
 import functools
 import itertools
-import logging
+import operator
 import sys
-from collections.abc import Awaitable, Callable
-from typing import Any, NoReturn, cast, overload
+import weakref
+from collections.abc import Callable
+from typing import Any, Concatenate, cast
 
-from asgiref.sync import iscoroutinefunction, markcoroutinefunction, sync_to_async
+from asgiref.sync import iscoroutinefunction, markcoroutinefunction
 from django.conf import settings
 from django.http import HttpRequest, HttpResponse
-from django.http.response import HttpResponseBase, StreamingHttpResponse
 from django.utils.asyncio import async_unsafe
 from django.views import View
 from django.views.decorators.csrf import csrf_exempt
 from django.views.decorators.debug import sensitive_variables
 
-from ._request_scope import within
-from ._tracing import traced
-from .django_sessions._request import EngineSession, EngineState
+from .django_sessions._request import EngineSession, EngineState, call_django
 from .django_sessions._settings import engine_web
 from .django_sessions._store import active_exchange, is_engine_active
 from .errors import CurfewError
 from .settings import settings_error
-from .types import AcrName
-from .web import (
-    AsyncSession,
-    AsyncSessionData,
-    LoginState,
-    PlainResponse,
-    Session,
-    SessionData,
-    Web,
-    WebRequest,
-    django_cache,
-    response_for_error,
-)
-from .web.connection import can_abort_asgi, can_abort_wsgi, reset_asgi, reset_wsgi
+from .web import AsyncSession, AsyncSessionData, Session, SessionData, Web, WebRequest, caches, response_for_error
 from .web.devices import devices as show_devices
-from .web.django_cache import MayBeCached as MayBeCached
-from .web.guard import Guard, callers, decorate, describe_guard_above_route, is_bound_to_its_name
-from .web.nodes import run
+from .web.guard import Guard, callers, describe_guard_above_route, guard_decorator, is_bound_to_its_name
+from .web.nodes import Nodes, log, run
 
 __all__ = ["CurfewMiddleware", "DjangoSession", "Request", "devices", "login_required"]
 _SHARED_WITH_NINJA: set[Any] = set()
 """Django Ninja views that the application has also guarded for another route."""
 
 
+def _for_asyncio[**P, T](method: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, P], T]:
+    return cast("Any", property(operator.attrgetter(f"for_asyncio.{method.__name__}")))  # type: ignore[no-any-return]
+
+
 class DjangoSession(Session):
     """A request's session. For asynchronous views, each method has a variant whose name starts with ``a``."""
 
-    def __init__(self, web: Web, state: LoginState) -> None:
-        super().__init__(web, state)
-        kind = EngineSession if isinstance(state, EngineState) else AsyncSession
-        self.coroutines = kind(web, state, web.nodes)
-        session = self.for_asyncio = kind(web, state, web.async_nodes)
-        self.alogin = session.login
-        self.arefresh = session.refresh
-        self.alogout = session.logout
-        self.alogout_everywhere = session.logout_everywhere
-        self.arequire = session.require
-        self.aextend = session.extend
-        self.aadd_factor = session.add_factor
-        self.achange = session.change
-        self.aswitch_to = session.switch_to
-        self.aended = session.ended
-        self.refusal: CurfewError | None = None
-        """The error that prevents the request from reaching its view."""
+    @functools.cached_property
+    def coroutines(self) -> AsyncSession:
+        """Internal. The same session, with coroutines that block."""
+        return self._with_nodes(self.web.nodes)
+
+    @functools.cached_property
+    def for_asyncio(self) -> AsyncSession:
+        """Internal. The same session, with coroutines that suspend."""
+        return self._with_nodes(self.web.async_nodes)
+
+    def _with_nodes(self, nodes: Nodes) -> AsyncSession:
+        return (EngineSession if isinstance(self.state, EngineState) else AsyncSession)(self.web, self.state, nodes)
 
     @property
     @async_unsafe
@@ -100,6 +84,16 @@ class DjangoSession(Session):
     add_factor = async_unsafe(Session.add_factor)
     change = async_unsafe(Session.change)
     switch_to = async_unsafe(Session.switch_to)
+    alogin = _for_asyncio(AsyncSession.login)
+    arefresh = _for_asyncio(AsyncSession.refresh)
+    alogout = _for_asyncio(AsyncSession.logout)
+    alogout_everywhere = _for_asyncio(AsyncSession.logout_everywhere)
+    arequire = _for_asyncio(AsyncSession.require)
+    aextend = _for_asyncio(AsyncSession.extend)
+    aadd_factor = _for_asyncio(AsyncSession.add_factor)
+    achange = _for_asyncio(AsyncSession.change)
+    aswitch_to = _for_asyncio(AsyncSession.switch_to)
+    aended = _for_asyncio(AsyncSession.ended)
 
 
 class Request(HttpRequest):
@@ -115,172 +109,98 @@ class CurfewMiddleware:
     async_capable = True
 
     def __init__(self, get_response: Callable[[HttpRequest], Any]) -> None:
-        self._has_engine = is_engine_active()
-        self._get_response = _with_engine(get_response) if self._has_engine else get_response
+        self._has_engine, self._get_response = is_engine_active(), get_response
         self._web = engine_web() if self._has_engine else Web(**getattr(settings, "CURFEW", {}))
-        django_cache.exclude_personalized_pages()
-        if self._web.check_caches:
-            django_cache.check()
+        caches.patch_django(should_check=self._web.check_caches)
         self._is_async = iscoroutinefunction(get_response)
+        self._nodes = self._web.async_nodes if self._is_async else self._web.nodes
         if self._is_async:
             markcoroutinefunction(self)
 
-    def __call__(self, request: HttpRequest) -> HttpResponseBase | Awaitable[HttpResponseBase]:
+    def __call__(self, request: HttpRequest) -> Any:
         """Serves a request."""
-        if self._is_async:
-            return self._serve_traced(request)
-        with traced(request.headers.get):
-            return self._serve_blocking(request)
+        return self._serve(request) if self._is_async else run(self._serve(request))
 
-    async def _serve_traced(self, request: HttpRequest) -> HttpResponseBase:
-        with traced(request.headers.get):
-            return await self._serve(request)
+    async def _serve(self, request: Any) -> Any:
+        web, web_request, handlers = self._web, _request(request), self._web.handlers.get()
+        with web_request.scope:
+            state = await web.enter_or_defer(web_request, self._nodes)
+            if state.refusal and response_for_error(state.refusal, web_request) is None:
+                raise state.refusal
+            request.curfew = DjangoSession(web, EngineState(request, state) if self._has_engine else state)
+            handlers.add(request.curfew.state)
+            try:
+                response = await (self._call_with_engine if self._has_engine else self._call_view)(request)
+                return self._finish_response(request, response)
+            finally:
+                handlers.discard(request.curfew.state)
 
-    def _serve_blocking(self, request: HttpRequest) -> HttpResponseBase:
-        try:
-            curfew_request = self._attach_session(request, run(self._web.enter(_request(request), self._web.nodes)))
-        except CurfewError as error:
-            curfew_request = self._attach_rejected_session(request, error)
-        self._web.begin_handler(curfew_request.curfew.state)
-        try:
-            with within(curfew_request.curfew.state.request.scope):
-                return self._finish_response(curfew_request, self._get_response(request))
-        finally:
-            self._web.end_handler(curfew_request.curfew.state)
+    async def _call_view(self, request: HttpRequest) -> Any:
+        return await self._get_response(request) if self._is_async else self._get_response(request)
 
-    async def _serve(self, request: HttpRequest) -> HttpResponseBase:
-        try:
-            curfew_request = self._attach_session(
-                request, await self._web.enter(_request(request), self._web.async_nodes)
-            )
-        except CurfewError as error:
-            curfew_request = self._attach_rejected_session(request, error)
-        self._web.begin_handler(curfew_request.curfew.state)
-        try:
-            with within(curfew_request.curfew.state.request.scope):
-                return self._finish_response(curfew_request, await self._get_response(request))
-        finally:
-            self._web.end_handler(curfew_request.curfew.state)
+    async def _call_with_engine(self, request: Any) -> Any:
+        """Opens Django's session before the view, and saves it afterward. A logout applies even if the view fails."""
+        state, status = request.curfew.state, 500
+        with active_exchange.set(weakref.ref(state.exchange)):
+            try:
+                await call_django(self._nodes, _run_or_refuse, state, state.open)
+                status = (response := await self._call_view(request)).status_code
+            finally:
+                await call_django(self._nodes, _run_or_refuse, state, state.close, status)
+        return response
 
-    def _attach_session(self, request: HttpRequest, state: LoginState) -> Request:
-        curfew_request = cast("Request", request)
-        curfew_request.curfew = DjangoSession(self._web, EngineState(request, state) if self._has_engine else state)
-        return curfew_request
-
-    def _attach_rejected_session(self, request: HttpRequest, error: CurfewError) -> Request:
-        """Lets a rejected request continue anonymously, so that other middleware adds CORS headers to the error."""
-        state = LoginState(_request(request), error=error)
-        if response_for_error(error, state.request) is None:
-            raise error
-        curfew_request = self._attach_session(request, state)
-        curfew_request.curfew.refusal = error
-        return curfew_request
-
-    def process_view(self, request: Request, view: object = None, *_: object) -> HttpResponseBase | None:
+    def process_view(self, request: Request, view: object = None, *_: object) -> HttpResponse | None:
         """Stops a rejected request before it reaches its view."""
         for shared in tuple(_SHARED_WITH_NINJA):  # `view = login_required(view)` is detectable only after import.
             _reject_guard_above_route(shared)
         if rest_framework := sys.modules.get("curfew.rest_framework"):
             rest_framework.refuse_unread_permission(view)
-        rejection = request.curfew.refusal
+        rejection = request.curfew.state.refusal
         return None if rejection is None else self.process_exception(request, rejection)
 
-    def process_exception(self, request: HttpRequest, exception: Exception) -> HttpResponseBase | None:
+    def process_exception(self, request: HttpRequest, exception: Exception) -> HttpResponse | None:
         """Converts an uncaught Curfew error into a response."""
         if not isinstance(exception, CurfewError):
             return None
         response = response_for_error(exception, _request(request), self._web.login_url)
-        return None if response is None else _response(response)
+        return response and HttpResponse(response.body, status=response.status, headers=response.headers)
 
-    def _finish_response(self, request: Request, response: HttpResponseBase) -> HttpResponseBase:
-        session = request.curfew
-        state = request.curfew.state
-        error = session.refusal or (state.error if response.status_code == 500 else None)
-        if (
-            rejection := error and self.process_exception(request, error)
-        ) and rejection.status_code != response.status_code:
+    def _finish_response(self, request: Any, response: Any) -> Any:
+        session, state = request.curfew, request.curfew.state
+        error = state.refusal or (state.error if response.status_code == 500 else None)
+        rejection = error and self.process_exception(request, error)
+        if rejection and rejection.status_code != response.status_code:
             for name, value in response.items():
                 if name.lower().startswith(("access-control-", "vary")):
                     rejection[name] = value
             response = rejection
         changes, cookies = state.finish(response.headers.get)
-        for name, new_value in changes.items():
+        for name, value in changes.items():
             del response[name]
-            if new_value is not None:
-                response[name] = new_value
+            if value is not None:
+                response[name] = value
         for cookie in cookies:
-            _set_cookie(response, cookie)
+            response.cookies.load(cookie)  # Django's test client reads only `response.cookies`.
         # Don't wrap files that are the same for all users, so that the server can use its fast path.
-        needs_watch = isinstance(response, StreamingHttpResponse) and (
-            state.was_read or "Content-Length" not in response
-        )
-        if needs_watch and state.has_login:
-            stream = cast("Any", response)
-            until_ended = session.for_asyncio.until_ended if stream.is_async else session.until_ended
-            stream.streaming_content = until_ended(stream.streaming_content)
+        if response.streaming and state.has_login and (state.was_read or "Content-Length" not in response):
+            watch = session.for_asyncio.until_ended if response.is_async else session.coroutines.until_ended_blocking
+            response.streaming_content = watch(response.streaming_content)
         return response
 
 
-def _with_engine(get_response: Callable[[HttpRequest], Any]) -> Callable[[Any], Any]:
-    """Opens Django's session before the view, and saves it afterward. A logout applies even if the view fails."""
-
-    def serve(request: Any) -> Any:
-        session, status = request.curfew, 500
-        with active_exchange.set(session.state.exchange):
-            try:
-                _run_or_reject(session, session.state.open)
-                status = (response := get_response(request)).status_code
-            finally:
-                _run_or_reject(session, session.state.close, status)
-        return response
-
-    async def serve_async(request: Any) -> Any:
-        session, status = request.curfew, 500
-        with active_exchange.set(session.state.exchange):
-            try:
-                await sync_to_async(_run_or_reject)(session, session.state.open)
-                status = (response := await get_response(request)).status_code
-            finally:
-                await sync_to_async(_run_or_reject)(session, session.state.close, status)
-        return response
-
-    return serve_async if iscoroutinefunction(get_response) else serve
-
-
-def _run_or_reject(session: DjangoSession, step: Callable[..., None], *arguments: object) -> None:
+def _run_or_refuse(state: EngineState, step: Callable[..., None], *arguments: object) -> None:
     try:
         step(*arguments)
     except CurfewError as error:
-        if response_for_error(error, session.state.request) is None:
+        if response_for_error(error, state.request) is None:
             raise
-        session.refusal = error
-
-
-@overload
-def login_required[V: Callable[..., Any]](
-    view: V, *, acr: AcrName | None = None, max_age_seconds: int | None = None
-) -> V: ...
-@overload
-def login_required[V: Callable[..., Any]](
-    *, acr: AcrName | None = None, max_age_seconds: int | None = None
-) -> Callable[[V], V]: ...
-def login_required(
-    view: Any = None, *, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn
-) -> Any:
-    """Restricts a view or view class to logged-in users. Takes the same options as ``require``."""
-    return decorate(functools.partial(_protect, Guard.of(acr, max_age_seconds, unknown)), view)
-
-
-def _set_cookie(response: HttpResponseBase, header: str) -> None:
-    response.cookies.load(header)  # Django's test client reads only `response.cookies`.
+        state.refusal = error
 
 
 def _protect(guard: Guard, view: Any) -> Any:
-    if (
-        "ninja" in sys.modules
-        and any(hasattr(view, marker) for marker in _ninja_route_markers())
-        and not _is_called_by_ninja()
-    ):
+    """Restricts a view or view class to logged-in users. Takes the same options as ``require``."""
+    is_ninja_route = "ninja" in sys.modules and any(hasattr(view, marker) for marker in _ninja_route_markers())
+    if is_ninja_route and not _is_called_by_ninja():
         _reject_guard_above_route(view)
         _SHARED_WITH_NINJA.add(view)
     if isinstance(view, type):
@@ -299,6 +219,9 @@ def _protect(guard: Guard, view: Any) -> Any:
     return functools.wraps(view)(guarded_async if iscoroutinefunction(view) else guarded)
 
 
+login_required = guard_decorator(_protect)
+
+
 def _reject_guard_above_route(view: Any) -> None:
     if not is_bound_to_its_name(view):
         raise settings_error(describe_guard_above_route(view))
@@ -313,13 +236,9 @@ def _is_called_by_ninja() -> bool:
 @functools.cache
 def _ninja_route_markers() -> frozenset[str]:
     """Returns the attributes that Ninja sets on a registered view. A guard added after that is bypassed."""
-
-    def view(request: HttpRequest) -> None:
-        pass
-
-    sys.modules["ninja"].Router().get("/")(view)
+    sys.modules["ninja"].Router().get("/")(view := lambda request: None)
     if not vars(view):
-        logging.getLogger("curfew").warning(
+        log.warning(
             "with this version of Django Ninja, a guard above a route cannot be detected and guards nothing; "
             "check that each login_required is below its route decorator"
         )
@@ -339,25 +258,12 @@ def session_of(request: object) -> DjangoSession:
 @csrf_exempt  # The middleware rejects cross-site requests.
 def devices(request: Request) -> HttpResponse:
     """The "Your devices" page: ``path("devices", devices)``."""
-    return _response(run(show_devices(session_of(request).coroutines, request.body)))
+    body, status, headers = run(show_devices(session_of(request).coroutines, request.body))
+    return HttpResponse(body, status=status, headers=headers)
 
 
 def _request(request: HttpRequest) -> WebRequest:
-    scope = getattr(request, "scope", {})
-    return WebRequest(
-        method=request.method or "GET",
-        scheme=request.scheme or "http",
-        host=request.get_host(),
-        path=request.get_full_path(),
-        client=request.META.get("REMOTE_ADDR"),
-        header=request.headers.get,
-        http_version=scope.get("http_version") or request.META.get("SERVER_PROTOCOL", "").removeprefix("HTTP/"),
-        reset=functools.partial(reset_asgi, scope) if scope else functools.partial(reset_wsgi, request.META),
-        can_abort=functools.partial(can_abort_asgi, scope)
-        if scope
-        else functools.partial(can_abort_wsgi, request.META),
-    )
-
-
-def _response(response: PlainResponse) -> HttpResponse:
-    return HttpResponse(response.body, status=response.status, headers=response.headers)
+    web_request = WebRequest.from_environ(request.META, request.scheme or "http", request.get_host(), request.path)
+    if scope := getattr(request, "scope", None):
+        web_request = dataclasses.replace(web_request, http_version=scope.get("http_version", "1.1"), connection=scope)
+    return web_request

@@ -3,7 +3,7 @@
 Add :class:`CurfewMiddleware` to the application. A handler can then receive the request's session through a parameter
 of type :data:`Session`, or the user through a parameter of type :data:`UserId`.
 
-Names outside ``__all__`` are internal.
+Names outside ``__all__`` are internal, except for :class:`AsyncSession`.
 """
 
 import functools
@@ -12,22 +12,14 @@ from typing import Annotated, Any, NoReturn
 from fastapi import Depends, Request, Response
 from fastapi.requests import HTTPConnection
 
-from .asgi import AsyncSession, CurfewMiddleware, session_of
+from .asgi import AsyncSession as AsyncSession
+from .asgi import CurfewMiddleware, session_of
 from .types import AcrName
 from .web import Session as BlockingSession
 from .web.devices import devices as show_devices
 from .web.guard import Guard
 
-__all__ = [
-    "AsyncSession",
-    "CurfewMiddleware",
-    "Session",
-    "SyncSession",
-    "UserId",
-    "devices",
-    "login_required",
-    "require",
-]
+__all__ = ["CurfewMiddleware", "Session", "SyncSession", "UserId", "devices", "login_required", "require"]
 
 
 async def session(connection: HTTPConnection) -> AsyncSession:
@@ -69,8 +61,7 @@ def require(*, acr: AcrName | None = None, max_age_seconds: int | None = None, *
 
 async def devices(request: Request) -> Response:
     """The "Your devices" page: ``app.add_route("/devices", devices, ["GET", "POST"])``."""
-    response = await show_devices(session_of(request.scope), await request.body())
-    return Response(response.body, response.status, response.headers)
+    return Response(*await show_devices(session_of(request.scope), await request.body()))
 
 
 Session = Annotated[AsyncSession, Depends(session)]

@@ -6,36 +6,37 @@
 Names outside ``__all__`` are internal.
 """
 
+import contextlib
 import dataclasses
 import functools
 import inspect
 import sys
 import weakref
 from collections.abc import Callable, Iterator
-from typing import Any, NoReturn, Unpack, cast, overload
+from typing import Any, Unpack, cast
 
-from flask import Flask, Request, Response, current_app, g, has_request_context, request
-from flask import session as flask_session
-from flask.sessions import SecureCookieSessionInterface
+import flask
+from flask import Flask, Request, Response, g, has_request_context
+from flask.sessions import SecureCookieSessionInterface, SessionMixin
 
 from ._request_scope import active_scope
-from ._tracing import request_header, traced
 from .errors import CurfewError
 from .settings import settings_error
-from .types import AcrName
-from .web import LoginState, PlainResponse, Session, Web, WebOptions, WebRequest, flask_cache, response_for_error
-from .web._flask_config import has_flask_login, read_cookie, read_lifetime
-from .web._flask_interface import FlaskSessions, is_socket_event
-from .web.app import WebSettings
-from .web.blocking import POLL_SECONDS
-from .web.connection import can_abort_wsgi, reset_wsgi
+from .web import Session, Web, WebOptions, WebRequest, caches, response_for_error
 from .web.cookie import SessionCookie
-from .web.data._user_keys import check_session_options, refuse_foreign_login
 from .web.devices import BODY_MAX
 from .web.devices import devices as show_devices
-from .web.guard import Guard, decorate, describe_guard_above_route, is_below_a_guard, is_bound_to_its_name
+from .web.guard import Guard, describe_guard_above_route, guard_decorator, is_below_a_guard, is_bound_to_its_name
 from .web.nodes import run
+from .web.objects import flask as objects
+from .web.objects.lifetime import Expiry
+from .web.objects.session_object import SessionObject
+from .web.objects.user_keys import check_session_options, refuse_foreign_login
 from .web.request import WEBSOCKET
+from .web.responses import is_public
+from .web.settings import WebSettings
+from .web.state import Phase
+from .web.streams import BLOCKING_POLL_SECONDS
 
 LOCAL_COOKIE = "curfew_session"
 """The cookie name on ``http://localhost``, chosen to avoid Flask's own ``session`` cookie."""
@@ -44,6 +45,10 @@ _WRAPPED: weakref.WeakSet[Any] = weakref.WeakSet()
 """The functions that ``login_required`` has wrapped."""
 _APPS: weakref.WeakSet[Flask] = weakref.WeakSet()
 """All applications that use the extension. They may share a view that only one of them guards."""
+_DEFAULT_LIFETIME_SECONDS = 31 * 86400
+# Each use of a proxy is a lookup, so every hook resolves its objects once.
+_current_app: Callable[[], Any] = cast("Any", flask.current_app)._get_current_object
+_current_request: Callable[[], Any] = cast("Any", flask.request)._get_current_object
 
 
 class Curfew:
@@ -67,15 +72,12 @@ class Curfew:
         # Validate the settings now. The API key may be provided later.
         check_session_options(session, user_key)
         settings = WebSettings(options.copy())
-        self._session_option = session
-        self._user_key = user_key
-        self._remember = settings.remember
+        self._options, self._session_option, self._user_key = options, session, user_key
         self._cookie = dataclasses.replace(settings.cookie, local_name=LOCAL_COOKIE)
         self._needs_cache_check = settings.check_caches
-        self._webs: dict[tuple[SessionCookie, bool | None], Web] = {}
+        self._web = functools.cache(lambda: Web(**options))
+        self._configs: dict[object, tuple[Web, Expiry | None]] = {}
         self._checked_apps: weakref.WeakSet[Flask] = weakref.WeakSet()
-        self._options = options
-        self._web_instance: Web | None = None
         if app is not None:
             self.init_app(app)
 
@@ -86,211 +88,242 @@ class Curfew:
         _APPS.add(app)
         globals_class: Any = type("Globals", (app.app_ctx_globals_class,), {"curfew": property(self._session)})
         app.app_ctx_globals_class = globals_class
-        app.url_value_preprocessors.setdefault(None, []).insert(0, _prepare_request)
+        app.url_value_preprocessors.setdefault(None, []).insert(0, self._prepare)
         app.before_request(self._before_request)
-        app.teardown_request(_end_handlers)
-        app.teardown_request(_disconnect_rejected_socket)
-        app.after_request(self._after_request)
+        app.after_request(_after_request)
+        app.teardown_request(_teardown)
         app.register_error_handler(CurfewError, self._handle_error)
-        if self._session_option or type(app.session_interface) in (SecureCookieSessionInterface, FlaskSessions):
-            app.session_interface = FlaskSessions(self, self._user_key, self._remember)
+        if self._session_option or type(app.session_interface) in (SecureCookieSessionInterface, _Sessions):
+            app.session_interface = _Sessions()
         self._read_config(app)
 
     def close(self) -> None:
         """Closes the connections to the nodes, for example after a test. A later request opens new ones."""
-        if self._web_instance is not None:
-            self._web_instance.nodes.close()
+        if self._web.cache_info().currsize:
+            self._web().nodes.close()
 
-    def _web(self) -> Web:
-        if self._web_instance is None:
-            self._web_instance = Web(**self._options)
-        return self._web_instance
+    def _prepare(self, endpoint: str | None, _arguments: object) -> None:
+        """Runs before every ``before_request`` hook."""
+        # Tests may reuse an application context. Clear it here, because streams still read `g` after teardown.
+        g.pop("curfew", None)
+        app, visit = _current_app(), _visit_of(_current_request())
+        active_scope.set(visit.request.scope)
+        if not self._stores_session(app):
+            # Flask adds `Vary: Cookie` once the session is accessed, which Curfew's own checks shouldn't cause.
+            visit.foreign_session = cast("Any", flask.session)._get_current_object()
+            visit.foreign_session.accessed = False
+        # The devices page has no token for Flask-WTF, and relies on Curfew's own cross-site check.
+        if "csrf" in app.extensions and app.view_functions.get(endpoint) is devices:
+            app.extensions["csrf"].exempt(devices)
 
-    def _web_of(self, app: Flask) -> Web:
-        cookie, remember = config = self._read_config(app)
-        if config not in self._webs:
-            self._webs[config] = self._web().with_cookie(cookie, remember=remember)
-        return self._webs[config]
+    def _before_request(self) -> None:
+        app, visit = _current_app(), _visit_of(_current_request())
+        self._check_app(app)
+        session = self._enter(app, visit)
+        visit.check_foreign_session()
+        if session.state.refusal is not None:
+            raise session.state.refusal
+        g.curfew = session
+
+    def _enter(self, app: Flask, visit: _Visit) -> Session:
+        """Authenticates a request once. An earlier hook may read ``flask.session``, which is empty if this fails."""
+        if visit.session is None:
+            web, lifetime = self._web_of(app)
+            active_scope.set(visit.request.scope)
+            visit.session = Session(web, run(web.enter_or_defer(visit.request, web.nodes)))
+            web.handlers.get().add(visit.session.state)
+            if _is_event(visit.source):
+                visit.session.state.phase = Phase.EVENTS
+            if visit.values is not None and lifetime is not None:
+                visit.values.owner = SessionObject(visit.session.coroutines, visit.values, self._user_key, lifetime)
+        return visit.session
+
+    def _session(self, app_globals: Any) -> Session:
+        """Implements ``g.curfew``. Flask-SocketIO events reuse the handshake request and skip ``before_request``."""
+        if not (has_request_context() and _is_event(event := _current_request())):
+            return cast("Session", app_globals.__getattr__("curfew"))
+        if not hasattr(event, "curfew_event"):
+            app, visit = _current_app(), _Visit(event)
+            visit.request = dataclasses.replace(visit.request, method=WEBSOCKET)
+            self._check_app(app)
+            session, event.curfew_event = self._enter(app, visit), visit
+            if session.state.refusal is not None:
+                raise session.state.refusal
+            if session.state.has_login and "socketio" in app.extensions:
+                _watch_socket(app.extensions["socketio"].server, event, session)
+        return cast("Session", event.curfew_event.session)
+
+    def _handle_error(self, error: CurfewError) -> Response:
+        response = response_for_error(error, _visit_of(_current_request()).request, self._options.get("login_url"))
+        if response is None:
+            raise error
+        return Response(*response)
 
     def _stores_session(self, app: Flask) -> bool:
-        return has_flask_login(app) if self._session_option is None else self._session_option
+        return objects.has_flask_login(app) if self._session_option is None else self._session_option
 
-    def _read_config(self, app: Flask) -> tuple[SessionCookie, bool | None]:
-        """Runs for every request too, because an application can change its configuration after ``init_app``."""
+    def _web_of(self, app: Flask) -> tuple[Web, Expiry | None]:
+        """An application can change its configuration after ``init_app``."""
+        setup = (type(app.session_interface), objects.has_flask_login(app), app.extensions.get("socketio"))
+        key = (*setup, *map(app.config.get, objects.SETTINGS)) if self._stores_session(app) else setup
+        if key not in self._configs:
+            cookie, lifetime = self._read_config(app)
+            self._configs[key] = self._web().with_cookie(cookie), lifetime
+        return self._configs[key]
+
+    def _read_config(self, app: Flask) -> tuple[SessionCookie, Expiry | None]:
         if not self._stores_session(app):
-            if has_flask_login(app):
-                raise settings_error(
-                    "Curfew can revoke Flask-Login's logins only if it stores them; remove session=False"
-                )
-            return self._cookie, self._remember
-        if not isinstance(app.session_interface, FlaskSessions):
-            raise settings_error(
-                "another extension has replaced flask.session, so Curfew cannot revoke its logins; remove it"
-            )
+            if objects.has_flask_login(app):
+                raise settings_error("Curfew must store Flask-Login's logins to revoke them; remove session=False")
+            return self._cookie, None
+        if not isinstance(app.session_interface, _Sessions):
+            raise settings_error("another extension has replaced flask.session, which Curfew must store; remove it")
         if getattr(app.extensions.get("socketio"), "manage_session", False):
-            raise settings_error(
-                "Flask-SocketIO's copy of the session outlives a revocation; pass manage_session=False"
-            )
-        read_lifetime(app, self._remember)
-        return read_cookie(app, self._cookie), bool(self._remember)
+            raise settings_error("Flask-SocketIO's session outlives a revocation; pass manage_session=False")
+        return objects.read_config(app, self._cookie)
 
     def _check_cache(self) -> None:
         if self._needs_cache_check and "flask_caching" in sys.modules:
-            flask_cache.check()
+            caches.check_flask()
             self._needs_cache_check = False
 
-    def _check_app(self) -> None:
+    def _check_app(self, app: Flask) -> None:
         """Checks the setup at request time, when it is complete. If the check fails, every request fails."""
-        app = cast("Any", current_app)._get_current_object()
         self._check_cache()
-        flask_cache.exclude_personalized_pages(app)
+        caches.patch_flask(app)
         if app not in self._checked_apps:
             _reject_guard_above_route(app)
             self._checked_apps.add(app)
 
-    def _enter(self, app: Flask, own_request: Request) -> Session:
-        """Authenticates a request once. An earlier hook may read ``flask.session``, which is empty if this fails."""
-        cache = vars(own_request)
-        if "_curfew_session" not in cache:
-            web, web_request = self._web_of(app), _request(own_request)
-            try:
-                with traced(web_request.header):
-                    state = run(web.enter(web_request, web.nodes))
-            except CurfewError as error:
-                state = LoginState(web_request, outage=error)
-                cache["_curfew_error"] = error
-            state.login_defaults = cache.get("_curfew_login_defaults", dict)
-            cache["_curfew_session"] = Session(web, state)
-        return cast("Session", cache["_curfew_session"])
 
-    def _before_request(self) -> None:
-        self._check_app()
-        session = self._enter(current_app, cast("Any", request)._get_current_object())
-        _check_foreign_session()
-        if "_curfew_error" in vars(request):
-            raise vars(request)["_curfew_error"]
-        g.curfew = session
-        self._begin_handler(session.state)
+class _Visit:
+    """What the hooks share about one request. Nested requests can share ``g``, so the request itself holds it."""
 
-    def _begin_handler(self, state: LoginState) -> None:
-        # Nested requests can share `g`, so the request itself records what its teardown must end.
-        vars(request).setdefault("_curfew_handlers", []).append((self._web(), state))
-        self._web().begin_handler(state)
-        request_header.set(state.request.header)
-        active_scope.set(state.request.scope)
+    session: Session | None = None
+    values: objects.FlaskSession | None = None
+    foreign_session: Any = None
 
-    def _session(self, app_globals: Any) -> Session:
-        """Implements ``g.curfew``. Flask-SocketIO events reuse the handshake request and skip ``before_request``."""
-        if not _is_socket_event():
-            return cast("Session", app_globals.__getattr__("curfew"))
-        event = cast("Any", request)
-        if not hasattr(event, "curfew"):
-            self._check_app()
-            web = self._web_of(current_app)
-            handshake = dataclasses.replace(_request(request), method=WEBSOCKET)
-            try:
-                state = run(web.enter(handshake, web.nodes))
-            except CurfewError as error:
-                event.curfew = Session(web, LoginState(handshake, error=error, has_begun=True))
-                raise
-            state.has_begun = state.ends_cleanly = True
-            event.curfew = Session(web, state)
-            self._begin_handler(state)
-            if state.has_login and "socketio" in current_app.extensions:
-                _watch_socket(current_app.extensions["socketio"].server, event)
-        return cast("Session", event.curfew)
+    def __init__(self, request: Request) -> None:
+        self.source = request
 
-    def _after_request(self, response: Response) -> Response:
-        session: Session | None = g.get("curfew")
-        if session is not None and not self._stores_session(current_app):
-            _check_foreign_session()
-            self._finish(session, response, None)
-        return response
+    @functools.cached_property
+    def request(self) -> WebRequest:
+        return WebRequest.from_environ(self.source.environ, self.source.scheme, self.source.host, self.source.path)
 
-    def _finish(self, session: Session, response: Response, failed_save: CurfewError | None) -> None:
-        state = session.state
-        # Some extensions, such as Flask-RESTful, handle errors themselves.
-        error = failed_save or (state.error if response.status_code == 500 else None)
-        if error_response := error and response_for_error(error, state.request):
-            response.status_code = error_response.status
-            response.data = error_response.body
-            for name in ("Location", "Content-Encoding", "Content-Disposition", "ETag"):
-                response.headers.remove(name)
-            response.headers.update(error_response.headers)
-        elif failed_save is not None:
-            raise failed_save
-        changes, cookies = state.finish(lambda name: ", ".join(response.headers.getlist(name)))
-        for name, value in changes.items():
-            response.headers.remove(name)
-            if value is not None:
-                response.headers.add(name, value)
-        for cookie in cookies:
-            response.headers.add("Set-Cookie", cookie)
-        # Don't wrap files that are the same for all users, so that the server can use its fast path.
-        if response.is_streamed and state.has_login and (state.was_read or response.content_length is None):
-            chunks = cast("Any", response.response)
-            response.call_on_close(getattr(chunks, "close", bool))  # A HEAD response never iterates over the body.
-            response.response = session.until_ended(chunks)
-            response.direct_passthrough = False
-
-    def _handle_error(self, error: CurfewError) -> Response:
-        error_response = response_for_error(error, _request(request), self._web().login_url)
-        if error_response is None:
-            raise error
-        return _response(error_response)
+    def check_foreign_session(self) -> None:
+        if (values := self.foreign_session) is not None:
+            was_accessed = values.accessed
+            refuse_foreign_login(values)
+            values.accessed = was_accessed
 
 
-def _prepare_request(*_: object) -> None:
-    """Runs before every ``before_request`` hook."""
-    # Tests may reuse an application context. Clear it here, because streams still read `g` after teardown.
-    g.pop("curfew", None)
-    request_header.set(request.headers.get)
-    if not current_app.extensions["curfew"]._stores_session(current_app):
-        # Flask adds `Vary: Cookie` once the session is accessed, which Curfew's own checks shouldn't cause.
-        values = vars(request)["_curfew_foreign"] = cast("Any", flask_session)._get_current_object()
-        values.accessed = False
-    # The devices page has no token for Flask-WTF, and relies on Curfew's own cross-site check.
-    if current_app.view_functions.get(request.endpoint or "") is devices and "csrf" in current_app.extensions:
-        current_app.extensions["csrf"].exempt(devices)
+def _visit_of(request: Any) -> _Visit:
+    if "curfew_visit" not in vars(request):
+        request.curfew_visit = _Visit(request)
+    return cast("_Visit", request.curfew_visit)
 
 
-def _check_foreign_session() -> None:
-    if (values := vars(request).get("_curfew_foreign")) is not None:
-        was_accessed = values.accessed
-        refuse_foreign_login(values)
-        values.accessed = was_accessed
+class _Sessions(SecureCookieSessionInterface):
+    """Behaves like Flask's own interface until Curfew stores the session, because Flask-Login may be added later."""
+
+    def open_session(self, app: Flask, request: Request) -> Any:
+        if not app.extensions["curfew"]._stores_session(app):
+            return super().open_session(app, request)
+        visit = _visit_of(request)
+        values = visit.values = objects.FlaskSession()
+        values.enter = functools.partial(app.extensions["curfew"]._enter, app, visit)
+        objects.hide_remember_cookies(app, request, values)
+        return values
+
+    def save_session(self, app: Flask, session: SessionMixin, response: Response) -> None:
+        """Flask calls this after every ``after_request`` hook, so Curfew's headers are also set here."""
+        if not isinstance(session, objects.FlaskSession):
+            super().save_session(app, session, response)
+            return
+        own, failure = cast("Session", session.enter()), None
+        state, owner, lifetime = own.state, session.owner, session.owner.lifetime
+        # A page that ignores the object still restarts its lifetime. The default one is longer than a login anyway.
+        may_roll = lifetime.is_rolling and lifetime.seconds != _DEFAULT_LIFETIME_SECONDS and not state.has_begun
+        is_shared = may_roll and is_public(response.headers.get("Cache-Control", ""))
+        if may_roll and not is_shared and (state.by_cookie or state.cookies.browser_id):
+            with contextlib.suppress(CurfewError):
+                session.load()
+        try:
+            objects.take_remember_cookies(app, response, session)
+            if owner.is_loaded or session.modified:
+                run(session.load().save(response.status_code, is_activity=not state.has_begun))
+        except CurfewError as error:
+            failure = error
+        response.call_on_close(lambda: owner.has_pending_logout() and run(owner.save_logout()))
+        _finish(own, response, failure)
 
 
-def _end_handlers(_error: BaseException | None) -> None:
-    request_header.set(None)
+def _after_request(response: Response) -> Response:
+    visit = _visit_of(_current_request())
+    if visit.session is not None and visit.values is None:
+        visit.check_foreign_session()
+        _finish(visit.session, response, None)
+    return response
+
+
+def _finish(session: Session, response: Response, failed_save: CurfewError | None) -> None:
+    state, headers = session.state, response.headers
+    # Some extensions, such as Flask-RESTful, handle errors themselves.
+    error = failed_save or (state.error if response.status_code == 500 else None)
+    if error_response := error and response_for_error(error, state.request):
+        response.data, response.status_code, error_headers = error_response
+        for name in ("Location", "Content-Encoding", "Content-Disposition", "ETag"):
+            headers.remove(name)
+        headers.update(error_headers)
+    elif failed_save is not None:
+        raise failed_save
+    present = {name.lower() for name, _ in headers}
+    changes, cookies = state.finish(lambda name: ", ".join(headers.getlist(name)) if name in present else None)
+    for name, value in (*changes.items(), *(("Set-Cookie", cookie) for cookie in cookies)):
+        if name in changes and name.lower() in present:
+            headers.remove(name)
+        if value is not None:
+            headers.add(name, value)
+    # Don't wrap files that are the same for all users, so that the server can use its fast path.
+    if response.is_streamed and state.has_login and (state.was_read or response.content_length is None):
+        chunks = cast("Any", response.response)
+        response.call_on_close(getattr(chunks, "close", bool))  # A HEAD response never iterates over the body.
+        response.response, response.direct_passthrough = session.coroutines.until_ended_blocking(chunks), False
+
+
+def _teardown(error: BaseException | None) -> None:
+    request = _current_request()
+    event = vars(request).get("curfew_event")
     active_scope.set(None)
-    for web, state in vars(request).pop("_curfew_handlers", ()):
-        web.end_handler(state)
+    for visit in filter(None, (vars(request).get("curfew_visit"), event)):
+        # A thread with a copy of the context tears it down too, possibly while the handler is still running.
+        if "request" in vars(visit) and (error or visit.session is None or visit.session.state.has_begun):
+            visit.request.scope.close()
+        if visit.session is not None:
+            visit.session.web.handlers.get().discard(visit.session.state)
+            if error and visit.values is not None:  # Flask may have skipped the save.
+                run(visit.values.owner.save_logout(has_failed=True))
+    # Socket.IO would otherwise keep broadcasting to a client whose `connect` handler raised.
+    if event is not None and request.event["message"] == "connect" and event.session.state.error:
+        _current_app().extensions["socketio"].server.disconnect(request.sid, namespace=request.namespace)
 
 
-def _is_socket_event() -> bool:
-    return has_request_context() and is_socket_event(request)
+def _is_event(request: Request) -> bool:
+    """Whether Flask-SocketIO is reusing a handshake's request for an event, whose response is discarded."""
+    return hasattr(request, "sid") and hasattr(request, "event")
 
 
-def _watch_socket(server: Any, event: Any) -> None:
+def _watch_socket(server: Any, event: Any, session: Session) -> None:
     """Closes a Socket.IO connection when its session ends. The client then reconnects, and passes the guards again."""
     socket = server.eio.sockets.get(server.manager.eio_sid_from_sid(event.sid, event.namespace))
-    session: Session = event.curfew
 
     def close_when_session_ends() -> None:
         while not socket.closed and not session.ended:
-            server.sleep(POLL_SECONDS)
+            server.sleep(BLOCKING_POLL_SECONDS)
         socket.close(wait=False)
 
     if socket is not None and event.environ.setdefault("curfew.watched_session", session) is session:
         server.start_background_task(close_when_session_ends)
-
-
-def _disconnect_rejected_socket(_error: BaseException | None) -> None:
-    """Socket.IO would otherwise keep broadcasting to a client whose ``connect`` handler raised."""
-    event = cast("Any", request)
-    if _is_socket_event() and event.event["message"] == "connect" and hasattr(event, "curfew") and g.curfew.state.error:
-        current_app.extensions["socketio"].server.disconnect(event.sid, namespace=event.namespace)
 
 
 def _reject_guard_above_route(app: Flask) -> None:
@@ -319,64 +352,32 @@ def _wrapper_chain(view: Any) -> Iterator[Any]:
 
 
 def _session() -> Session:
-    if "curfew" not in current_app.extensions:
+    if "curfew" not in _current_app().extensions:
         raise RuntimeError("this application has no sessions; add `Curfew(app)`")
     if not hasattr(g, "curfew"):
         raise RuntimeError("this request has no session yet; call `Curfew(app)` before you add a `before_request`")
     return cast("Session", g.curfew)
 
 
-@overload
-def login_required[**P, T](
-    view: Callable[P, T], *, acr: AcrName | None = None, max_age_seconds: int | None = None
-) -> Callable[P, T]: ...
-@overload
-def login_required[**P, T](
-    *, acr: AcrName | None = None, max_age_seconds: int | None = None
-) -> Callable[[Callable[P, T]], Callable[P, T]]: ...
-def login_required[**P, T](
-    view: Any = None, *, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn
-) -> Any:
+@guard_decorator
+def login_required(guard: Guard, view: Any) -> Any:
     """Restricts a view to logged-in users. Put it below ``@app.route``. Takes the same options as ``require``."""
-    guard = Guard.of(acr, max_age_seconds, unknown)
+    if inspect.isclass(view):
+        raise settings_error("login_required cannot guard a class; give the class `decorators = [login_required]`")
+    if hasattr(view, "_ninja_operation"):
+        raise settings_error("this is a Django Ninja route; import login_required from curfew.django")
 
-    def protect(view: Callable[P, T]) -> Callable[P, T]:
-        if inspect.isclass(view):
-            raise settings_error("login_required cannot guard a class; give the class `decorators = [login_required]`")
-        if hasattr(view, "_ninja_operation"):
-            raise settings_error("this is a Django Ninja route; import login_required from curfew.django")
+    @functools.wraps(view)
+    def guarded(*arguments: Any, **options: Any) -> Any:
+        run(_session().coroutines.check(guard))
+        return _current_app().ensure_sync(view)(*arguments, **options)
 
-        @functools.wraps(view)
-        def guarded(*arguments: P.args, **options: P.kwargs) -> T:
-            run(_session().coroutines.check(guard))
-            return cast("T", current_app.ensure_sync(view)(*arguments, **options))
-
-        if inspect.isfunction(view) and not has_request_context():
-            _WRAPPED.update(_wrapper_chain(view))
-            cast("Any", guarded).curfew_wraps = (*_wrapper_chain(view), *getattr(view, "curfew_wraps", ()))
-        return guarded
-
-    return decorate(protect, view)
+    if inspect.isfunction(view) and not has_request_context():
+        _WRAPPED.update(_wrapper_chain(view))
+        vars(guarded)["curfew_wraps"] = (*_wrapper_chain(view), *getattr(view, "curfew_wraps", ()))
+    return guarded
 
 
 def devices() -> Response:
     """The "Your devices" page: ``app.add_url_rule("/devices", view_func=devices, methods=["GET", "POST"])``."""
-    return _response(run(show_devices(_session().coroutines, request.stream.read(BODY_MAX))))
-
-
-def _request(request: Request) -> WebRequest:
-    return WebRequest(
-        method=request.method,
-        scheme=request.scheme,
-        host=request.host,
-        path=request.full_path.removesuffix("?"),
-        client=request.remote_addr,
-        header=request.headers.get,
-        http_version=request.environ.get("SERVER_PROTOCOL", "").removeprefix("HTTP/"),
-        reset=functools.partial(reset_wsgi, request.environ),
-        can_abort=functools.partial(can_abort_wsgi, request.environ),
-    )
-
-
-def _response(error_response: PlainResponse) -> Response:
-    return Response(error_response.body, error_response.status, error_response.headers)
+    return Response(*run(show_devices(_session().coroutines, flask.request.stream.read(BODY_MAX))))

@@ -135,7 +135,5 @@ def refuse_unread_permission(view: Any) -> None:
     for handler in (view, *(getattr(view_class, name, None) for name in names)):
         parts = [part for permission in getattr(handler, "permission_classes", ()) for part in _flatten(permission)]
         if any(isinstance(part, type) and issubclass(part, _Permission) for part in parts):
-            raise settings_error(
-                f"@permission_classes does not guard {view.cls.__name__}; put it below @api_view, "
-                "or set permission_classes in the class or in @action(...)"
-            )
+            advice = "put it below @api_view, or set permission_classes in the class or in @action(...)"
+            raise settings_error(f"@permission_classes does not guard {view.cls.__name__}; {advice}")

@@ -21,6 +21,17 @@ class ActorRequest(TypedDict):
     must be active and belong to a different user."""
 
 
+class DataChanges(TypedDict):
+    """Changes to the keys of a new session's data, in this order: `clear`, `remove`, `set`."""
+
+    clear: NotRequired[bool | None]
+    """If `true`, removes all keys."""
+    remove: NotRequired[list[str] | None]
+    """The keys to remove."""
+    set: NotRequired[dict[str, Any] | None]
+    """The values to store."""
+
+
 At = str
 """A date and time in RFC 3339, such as `2026-01-01T10:00:00.000Z`."""
 
@@ -64,6 +75,9 @@ class StartRequest(TypedDict):
     data: NotRequired[str | None]
     """Base64-encoded data to store with the session. Its size is limited by the policy's
     `session_data_max_bytes`."""
+    data_changes: NotRequired[DataChanges | None]
+    """Changes keys of the data that the session starts with, including inherited data. No node ever serves
+    the login without these changes, so use them for a value that restricts it."""
     factors: NotRequired[list[FactorRequest] | None]
     """The factors that your application has verified, at most 16."""
     id_token: NotRequired[str | None]

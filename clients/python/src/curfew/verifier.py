@@ -4,7 +4,9 @@ Internal, except for :class:`Verifier` and :class:`VerifierStatus`.
 """
 
 import asyncio
+import base64
 import functools
+import json
 import os
 import time
 import weakref
@@ -14,10 +16,11 @@ from types import TracebackType
 from typing import Self, Unpack
 
 from . import _process
-from ._verifier.core import Core
+from ._verifier.core import CHANGED_MESSAGE
 from ._verifier.feed import Feed
+from ._verifier.jwt import InvalidJwtError, parse, read_claims
 from ._verifier.subscription import Subscription
-from .errors import ApiKeyRefused, Refused, Unavailable
+from .errors import ApiKeyRefused, LoginRequired, Refused, Unavailable
 from .settings import Settings, SettingsOptions
 from .verified import VerifiedSession
 
@@ -204,10 +207,35 @@ class LazyVerifier(Verifier):
                 feed.requests_due.set()
             raise
 
-    @property
-    def core(self) -> Core:
-        """The verifier's state, which is available even while it is stale."""
-        return self._feed.core
+    def verify_without_lease(self, jwt: str) -> VerifiedSession:
+        """Checks everything that is known while the verifier is stale. The key may not be, so a node must agree."""
+        core = self._feed.core
+        session = decode_unverified(jwt)
+        issuers = (str(session.claims.get("iss")),) if core.discovers_issuer else core.issuers
+        try:
+            parts = parse(jwt)
+            kid, alg = core.keys.header(parts.header)
+            if kid in core.keys:
+                core.keys.check(parts, kid, alg)
+            claims = read_claims(parts.payload, kid, issuers, core.audience, core.leeway_ms)
+        except InvalidJwtError as error:
+            raise LoginRequired(str(error), code="token_invalid", status=401) from None
+        code = "token_expired" if self.now() * 1000 >= claims.not_after_ms else core.revocations.code(claims)
+        if code is not None:
+            raise credential_error(code)
+        return session
+
+    def is_from_cluster(self, jwt: str, issuer: object) -> bool | None:
+        """Whether a JWT with this issuer is meant to be the cluster's. ``None`` until the issuer is known."""
+        core = self._feed.core
+        if issuer in core.issuers or not core.discovers_issuer or not core.issuers:
+            return issuer in core.issuers if core.issuers else None
+        try:  # The cluster may have changed its issuer.
+            parts = parse(jwt)
+            core.keys.check(parts, *core.keys.header(parts.header))
+        except InvalidJwtError, KeyError:
+            return False
+        return True
 
     def lease_seconds(self) -> float:
         """Returns how long the verifier stays fresh without another heartbeat."""
@@ -232,6 +260,23 @@ class FeedlessVerifier(LazyVerifier):
         """Returns immediately if there is no feed to wait for."""
         if self.has_feed:
             super().ready(timeout)
+
+
+def decode_unverified(jwt: str) -> VerifiedSession:
+    """Reads a JWT that a node has just returned, or whose claims decide nothing."""
+    try:
+        header, claims = (
+            json.loads(base64.urlsafe_b64decode(part + "=" * (-len(part) % 4))) for part in jwt.split(".")[:2]
+        )
+        return VerifiedSession(str(claims["sub"]), str(claims["sid"]), claims, str(header.get("kid", "")))
+    except ValueError, KeyError, TypeError, AttributeError, RecursionError:
+        raise credential_error() from None
+
+
+def credential_error(code: str = "token_invalid") -> LoginRequired:
+    """Creates the error that a request gets for a rejected JWT."""
+    message = CHANGED_MESSAGE if code == "session_changed" else "the credential is not valid; log in again"
+    return LoginRequired(message, code=code, status=401)
 
 
 _verifiers: weakref.WeakSet[Verifier] = weakref.WeakSet()

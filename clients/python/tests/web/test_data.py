@@ -6,7 +6,8 @@ import pytest
 from cluster import Cluster
 from django.core.exceptions import SynchronousOnlyOperation
 
-from curfew import LoginRequired, RequestRefused
+from curfew import Client, LoginRequired, RequestRefused
+from curfew._request_scope import within
 from curfew.django import DjangoSession
 from curfew.testing import StandIn
 from curfew.web import LoginState, Web, WebRequest, return_path
@@ -16,7 +17,7 @@ from curfew.web.nodes import run
 def open_session(web: Web, **headers: str) -> DjangoSession:
     """Django's session has both the blocking and the asynchronous methods."""
     request = WebRequest(method="POST", scheme="https", host="shop.example", path="/", client=None, header=headers.get)
-    return DjangoSession(web, LoginState(request))
+    return DjangoSession(web, LoginState(request, web))
 
 
 @pytest.fixture
@@ -103,3 +104,23 @@ def test_login_with_a_jwt_revokes_a_session_that_has_no_data(curfew: StandIn) ->
     assert session.user_id == "ada"
     session.login("ada")
     assert not previous.is_active
+
+
+@pytest.mark.parametrize("exposed", [None, "session_id", "claims", "jwt", "session_token"])
+def test_write_repeats_a_login_that_nobody_has_seen(session: DjangoSession, exposed: str | None) -> None:
+    session.login("ada")
+    seen = exposed and getattr(session, exposed)
+    session.data.set("needs_code", True)
+    assert session.data.get("needs_code")
+    assert seen == (exposed and getattr(session, exposed))
+    statuses = sorted(each["status"] for each in Client().list("ada", status="all"))
+    assert statuses == (["active"] if exposed else ["active", "revoked"])
+
+
+def test_write_does_not_repeat_a_login_that_its_request_has_revoked(session: DjangoSession, curfew: StandIn) -> None:
+    session.login("ada")
+    with within(session.state.request.scope):
+        Client().revoke(user_id="ada")
+    with pytest.raises(LoginRequired):
+        session.data.set("needs_code", True)
+    assert not curfew.sessions("ada")

@@ -366,6 +366,13 @@ def test_impersonation_ends_with_the_staff_members_login(api: Client, browser: B
     assert not list(api.list(str(staff.pk)))
 
 
+def test_impersonation_keeps_the_lifetime_of_the_staff_members_cookie(browser: Browser) -> None:
+    browser.log_in(new_user(is_superuser=True))(lambda request: request.session.set_expiry(0))
+    hijack(browser, new_user())
+    assert browser.cookies["sessionid"]["max-age"] == ""
+    assert browser.send("post", "/hijack/release/").cookies["sessionid"]["max-age"] == ""
+
+
 def test_impersonation_survives_a_receiver_that_saves(api: Client, browser: Browser) -> None:
     def receiver(request: Any, **_: object) -> None:
         request.session.save()

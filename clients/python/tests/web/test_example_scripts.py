@@ -32,6 +32,10 @@ def test_documented_example_verifies_a_jwt(cluster: Cluster, tmp_path: Path) -> 
     assert run(tmp_path, cluster, "-c", f"jwt = {jwt!r}\n{verifier_example()}") == "hello eve"
 
 
+def test_documented_example_revokes_a_session(cluster: Cluster, tmp_path: Path) -> None:
+    assert run(tmp_path, cluster, "sessions.py") == "session_revoked"
+
+
 def test_server_without_api_key_does_not_start(cluster: Cluster, tmp_path: Path) -> None:
     output = run(tmp_path, cluster, "-m", "uvicorn", "--port=0", "fastapi_app:app", CURFEW_API_KEY="")
     assert "there is no API key; run `curfew applications add" in output

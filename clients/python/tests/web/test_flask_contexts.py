@@ -26,7 +26,7 @@ def test_session_is_validated_for_every_socket_event(curfew: StandIn) -> None:
     app = Flask(__name__)
     Curfew(app)
     ada = curfew.login("ada")
-    handler = login_required(lambda: g.curfew.user_id)
+    handler: Any = login_required(lambda: g.curfew.user_id)
 
     def emit(**headers: str) -> Any:
         """Calls the handler as Flask-SocketIO does."""

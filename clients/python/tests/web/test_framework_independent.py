@@ -8,8 +8,9 @@ from curfew import LoginRequired, SettingsError, Unavailable
 from curfew.flask import Curfew
 from curfew.web import Web, WebRequest, response_for_error
 from curfew.web.cookie import SessionCookie
-from curfew.web.devices_page import page
-from curfew.web.memory import REFUSAL_SECONDS, JwtMemory, Refusal
+from curfew.web.devices import page
+from curfew.web.identity import token_error
+from curfew.web.memory import REFUSAL_SECONDS, Memory
 from curfew.web.state import LoginState
 
 TOKEN = "cft_" + "A" * 43
@@ -17,38 +18,36 @@ TOKEN = "cft_" + "A" * 43
 
 def request(method: str = "GET", scheme: str = "https", host: str = "shop.example", **headers: str) -> WebRequest:
     normalized = {name.replace("_", "-"): value for name, value in headers.items()}
-    return WebRequest(method, scheme, host, "/account?tab=1", "203.0.113.9", normalized.get)
+    return WebRequest(method, scheme, host, "/account", "203.0.113.9", normalized.get, query="tab=1")
 
 
 def test_jwt_cache_is_bounded() -> None:
-    cache = JwtMemory(sessions_max=100)
+    cache = Memory(sessions_max=100)
     for number in range(1000):
-        cache.keep(b"%d" % number, "jwt")
-        cache.refuse(b"-%d" % number, Refusal("session_revoked", is_replaced=False))
-        cache.find(b"0")
-    assert len(cache) == 100
-    assert cache.find(b"0")
-    assert cache.find(b"1") is None
+        cache.set(f"{number}", "jwt")
+        cache.set(f"-{number}", token_error("session_revoked"))
+        cache.find("0")
+    assert len(cache._entries) == 100
+    assert cache.find("0").verdict == "jwt"
+    assert cache.find("1").verdict is None
 
 
 def test_cached_rejection_expires(monkeypatch: pytest.MonkeyPatch) -> None:
-    cache = JwtMemory()
+    cache = Memory()
     monkeypatch.setattr("time.monotonic", lambda: 100.0)
-    cache.refuse(b"a", Refusal("session_not_found", is_replaced=None))
-    assert cache.find(b"a")
+    cache.set("a", token_error("session_not_found"))
+    assert cache.find("a").refusal
     monkeypatch.setattr("time.monotonic", lambda: 100.0 + REFUSAL_SECONDS + 1)
-    assert cache.find(b"a") is None
+    assert cache.find("a").refusal is None
 
 
 def test_late_jwt_does_not_undo_a_logout() -> None:
-    cache = JwtMemory()
-    cache.keep(b"a", "old")
-    before = cache.find(b"a")
-    cache.refuse(b"a", Refusal("session_revoked", is_replaced=False))
-    cache.renew(b"a", before, "late")
-    entry = cache.find(b"a")
-    assert entry is not None
-    assert entry.refusal is not None
+    cache = Memory()
+    cache.set("a", "old")
+    entry = cache.find("a")
+    cache.set("a", token_error("session_revoked"))
+    cache.renew(entry, "old", "late")
+    assert cache.find("a").refusal is not None
 
 
 @pytest.mark.parametrize(
@@ -118,6 +117,8 @@ def test_invalid_cookie_settings_are_rejected(name: str | None, domain: str | No
         {"idle_timeout_seconds": "60"},
         {"remember": 1},
         {"same_site": "none", "secure": False},
+        {"partitioned": True, "secure": False},
+        {"partitioned": "yes"},
         {"trustedOrigins": []},
         {"timeout": 0},
         {"leeway_seconds": -1},
@@ -144,18 +145,22 @@ def test_http_1_0_request_is_treated_as_proxied(version: str, is_secure: bool) -
     assert SessionCookie().set(plain, "T", 60).endswith("; Secure") == is_secure
 
 
-def test_public_response_does_not_delete_cookie() -> None:
-    state = LoginState(request(), set_cookie="session=; Max-Age=0", is_deleting_stale_cookie=True)
-    assert state.cookie_for("private") is not None
-    for caching in ("public, max-age=60", "max-age=1, s-maxage=60"):
-        assert state.cookie_for(caching) is None
+@pytest.mark.parametrize(
+    ("caching", "count"), [("private", 1), ("public, max-age=60", 0), ("max-age=1, s-maxage=60", 0)]
+)
+def test_public_response_does_not_delete_cookie(monkeypatch: pytest.MonkeyPatch, caching: str, count: int) -> None:
+    monkeypatch.setattr("time.monotonic", lambda: 100.0)
+    state = LoginState(request())
+    state.cookies.delete_session(is_stale=True)
+    assert len(state.finish({"cache-control": caching}.get)[1]) == count
 
 
 @pytest.mark.parametrize(
     ("own", "sent"), [("public, max-age=60", "max-age=60, private"), ("public, s-maxage=5", None), ("no-store", None)]
 )
 def test_personalized_page_is_private_by_default(own: str, sent: str | None) -> None:
-    state = LoginState(request(), was_read=True, was_read_for_user=True)
+    state = LoginState(request())
+    state.was_read = state.was_read_for_user = True
     changes, _ = state.finish({"cache-control": own}.get)
     assert changes.get("Cache-Control") == sent
 

@@ -72,7 +72,7 @@ def wrap(view: Any) -> Any:
 
 
 @pytest.mark.usefixtures("curfew")
-@pytest.mark.parametrize("between", [lambda view: view, wrap, login_required])
+@pytest.mark.parametrize("between", list[Any]([lambda view: view, wrap, login_required]))
 @pytest.mark.parametrize("kind", ["route", "hook", "event"])
 def test_guard_above_a_flask_route_fails(kind: str, between: Any) -> None:
     app = Flask(__name__)
@@ -298,7 +298,7 @@ def test_misplaced_dependency_denies_anonymous_requests(dependency: Any) -> None
     assert all(client.get(path).is_error for path in ("/", "/?app=x&unknown=x"))
 
 
-@pytest.mark.parametrize("guard", [asgi.login_required, asgi.login_required(acr="aal2")])
+@pytest.mark.parametrize("guard", list[Any]([asgi.login_required, asgi.login_required(acr="aal2")]))
 @pytest.mark.usefixtures("curfew")
 def test_decorator_among_litestar_guards_fails(guard: Any) -> None:
     @get("/", guards=[guard])

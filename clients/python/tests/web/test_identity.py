@@ -75,8 +75,8 @@ def test_slow_clock_does_not_make_old_login_look_recent(cluster: Cluster, monkey
     monkeypatch.setattr("time.time", lambda: slow.wall_ns() / 1e9)
     token = cluster.start_session("late", ttl_seconds=3, factors=[{"method": "pwd"}])["session_token"]
     web = Web(nodes=cluster.urls, api_key=cluster.key)
-    state = LoginState(WebRequest("GET", "https", "shop.example", "/", None, lambda _: None))
-    state.identity = run(web.identifier.by_token(web.nodes, token))
+    state = LoginState(WebRequest("GET", "https", "shop.example", "/", None, lambda _: None), web)
+    state.login = run(web.identifier.by_token(web.nodes, token))
     session = AsyncSession(web, state, web.nodes)
     run(session.require(max_age_seconds=60))
     wait_until("the login is too old", lambda: web.verifier.now() > state.logged_in().session.claims["auth_time"] + 1.5)
@@ -90,7 +90,7 @@ def test_slow_clock_does_not_make_old_login_look_recent(cluster: Cluster, monkey
 def test_login_reports_missing_audience_setting(cluster: Cluster) -> None:
     key = cluster.call("POST", "/admin/v1/applications", {"name": "forum"})["key"]
     web = Web(nodes=cluster.urls, api_key=key)
-    state = LoginState(WebRequest("POST", "https", "forum.example", "/login", None, lambda _: None))
+    state = LoginState(WebRequest("POST", "https", "forum.example", "/login", None, lambda _: None), web)
     with pytest.raises(SettingsError, match="set CURFEW_AUDIENCE to forum"):
         run(AsyncSession(web, state, web.nodes).login("ada"))
     web.nodes.close()

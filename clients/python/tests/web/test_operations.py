@@ -93,8 +93,8 @@ def test_change_that_ends_the_session_requires_a_login(web: Web, credential: str
 
 
 def test_change_that_ends_the_session_deletes_the_cookie(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("curfew.web.state.time", Mock(monotonic=lambda: 0.0))
-    monkeypatch.setattr("curfew.web.state.NODE_PROMPT_SECONDS", float("inf"))
+    monkeypatch.setattr("curfew.web.cookie.HANDLER_PROMPT_SECONDS", float("inf"))
+    monkeypatch.setattr("curfew.web.cookie.NODE_PROMPT_SECONDS", float("inf"))
     with StandIn():
         app = Flask(__name__)
         Curfew(app)

@@ -58,6 +58,14 @@ def test_only_keys_that_the_handler_used_are_encoded() -> None:
 
 
 @pytest.mark.usefixtures("curfew")
+def test_only_keys_that_the_handler_used_are_decoded() -> None:
+    texts: list[Any] = []
+    with patch.object(type(session_json_serializer), "loads", side_effect=json.loads) as loads:
+        visit(lambda: [session["count"], "cart" in session, texts.extend(loads.call_args_list)])  # type: ignore[func-returns-value]
+    assert [call.args[0] for call in texts] == ["1"]
+
+
+@pytest.mark.usefixtures("curfew")
 @pytest.mark.parametrize("read", READS)
 def test_nested_change_is_saved_however_the_value_was_read(read: str) -> None:
     _, stored = visit(lambda: READS[read](session._get_current_object())["items"].append("milk"))  # type: ignore[attr-defined]

@@ -10,6 +10,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import flask_login  # type: ignore[import-untyped]
+import pydantic_core
 import pytest
 from anyio import from_thread
 from flask import Flask, flash, g, get_flashed_messages, redirect, request, session
@@ -22,10 +23,10 @@ from quart import Quart
 from starlette.applications import Starlette
 from starlette.middleware import Middleware
 from starlette.middleware.sessions import SessionMiddleware
-from starlette.responses import JSONResponse
+from starlette.responses import JSONResponse, Response
 from starlette.routing import Route, WebSocketRoute
 
-from curfew import AsyncClient, Client, LoginRequired, SettingsError
+from curfew import Client, LoginRequired, SettingsError
 from curfew.asgi import CurfewMiddleware, session_of
 from curfew.flask import Curfew, devices, login_required
 from curfew.testing.routes import Routes
@@ -174,7 +175,7 @@ def test_only_assigned_and_changed_keys_are_written_in_one_call(calls: list[Call
     client.post("/store", json={"theme": "dark", "size": 1, "tabs": [{}]})
     calls.clear()
     assert "Set-Cookie" not in client.get("/").headers
-    assert [call.path for call in calls] == ["/v1/sessions/authenticate"]
+    assert [call.path for call in calls] == ["/v1/sessions/data/read"]
     client.post("/store", json={"theme": "dark", "size": 2})
     writes = [call.body["set"] for call in calls if call.path == WRITE and call.body]
     assert writes == [{"theme": '"dark"', "size": "2", "cart": '["tea","tea"]'}]
@@ -402,18 +403,18 @@ def test_request_has_no_user_if_the_read_of_its_data_finds_the_session_revoked(m
     async def me(request: Request) -> JSONResponse:
         return JSONResponse(session_of(request.scope).user_id)
 
-    async def revoked(*_: object, **__: object) -> None:
-        raise LoginRequired("the session was revoked", code="session_revoked", status=401)
+    def revoked(routes: Routes, call: Call, *rest: Any) -> object:
+        if call.path == "/v1/sessions/data/read":
+            raise LoginRequired("the session was revoked", code="session_revoked", status=401)
+        return answer(routes, call, *rest)
 
     middleware = [Middleware(CurfewMiddleware, session=True, user_key="user")]
     routes = [Route("/", change, methods=["POST"]), Route("/me", me)]
     with TestClient(Starlette(routes=routes, middleware=middleware)) as client:
         client.post("/", json={"user": "ada"})
         assert client.get("/me").json() == "ada"
-        authenticate = AsyncClient.authenticate
-        monkeypatch.setattr(
-            AsyncClient, "authenticate", lambda *a, **k: (revoked if k.get("with_data") else authenticate)(*a, **k)
-        )
+        answer = Routes.answer
+        monkeypatch.setattr(Routes, "answer", revoked)
         assert client.get("/me").json() is None
 
 
@@ -594,3 +595,85 @@ def test_options_of_starlette_are_accepted_or_explained() -> None:
         options = {name: "x"}
         with pytest.raises(SettingsError, match=advice), TestClient(CurfewMiddleware(starlette(), **options)):
             pass
+
+
+@pytest.mark.parametrize("before", [{}, {"cart": [1]}, {"user": "bob"}, {"user_id": "ada"}])
+@pytest.mark.parametrize("is_explicit", [False, True])
+def test_login_and_its_values_are_one_call(
+    calls: list[Call], serve: Any, before: dict[str, Any], *, is_explicit: bool
+) -> None:
+    visit = serve(user_key="user")
+    visit(lambda s, _: s.update(before))
+    calls.clear()
+    visit(lambda s, c: s.update(needs_code=True, user="ada") or (c.login("ada") if is_explicit else None))
+    writes = [(call.path, call.body) for call in calls if call.body and "needs_code" in str(call.body)]
+    assert [(path, body["data_changes"]["set"]["needs_code"]) for path, body in writes] == [("/v1/sessions", "true")]
+    assert visit(lambda s, _: [s["needs_code"], s["user"], s.get("cart")]) == [True, "ada", before.get("cart")]
+
+
+def test_value_that_follows_a_login_is_part_of_it(curfew: StandIn, calls: list[Call], serve: Any) -> None:
+    visit = serve(user_key="user")
+    visit(lambda s, _: s.update(cart=[1]))
+    calls.clear()
+    visit(lambda s, c: c.login("ada", claims={"role": "admin"}) or s.update(needs_code=True))
+    assert [call.path for call in calls if "needs_code" in str(call.body)] == ["/v1/sessions"]
+    assert [each["claims"] for each in curfew.sessions("ada")] == [{"role": "admin"}]
+    assert visit(lambda s, _: dict(s)) == {"cart": [1], "needs_code": True}
+
+
+def test_value_that_is_removed_after_a_login_is_not_stored(serve: Any) -> None:
+    visit = serve(user_key="user")
+    visit(lambda s, c: [s.update(needs_code=True, step=1), c.login("ada"), s.pop("needs_code"), s.update(step=2)])
+    assert visit(lambda s, _: dict(s)) == {"step": 2}
+
+
+@pytest.mark.parametrize("flag", [{"needs_code": True}, {"is_verified": False}, {"mfa": {"pending": True}}])
+def test_login_fails_instead_of_dropping_a_flag(curfew: StandIn, serve: Any, flag: dict[str, Any]) -> None:
+    visit = serve(user_key="user")
+    visit(lambda s, _: s.update(user="ada"))
+    visit(lambda s, _: s.update(flag))
+    assert visit(lambda s, _: s.update(user="bob")) == (409, "browser_logged_out")
+    assert (curfew.sessions("ada"), curfew.sessions("bob")) == ([], [])
+    visit(lambda s, _: s.update(flag))
+    visit(lambda s, _: s.update(user="bob"))
+    assert visit(lambda s, _: dict(s)) == {"user": "bob", **flag}
+
+
+def test_nested_field_that_is_assigned_its_old_value_stays_with_the_next_user(serve: Any) -> None:
+    visit = serve(user_key="user")
+    visit(lambda s, _: s.update(user="ada", mfa={"step": "otp", "phone": "Ada's"}))
+    visit(lambda s, _: [s["mfa"].update(step="otp"), s.update(user="bob")])
+    assert visit(lambda s, _: dict(s)) == {"user": "bob", "mfa": {"step": "otp"}}
+
+
+def test_write_that_overlaps_a_step_up_keeps_the_login(curfew: StandIn, serve: Any) -> None:
+    def write_during_step_up(values: Any, _own: Any) -> None:
+        values["note"] = 1
+        Client().change(curfew.sessions("ada")[0]["session_id"], add_factor={"method": "otp"})
+
+    visit = serve(user_key="user")
+    visit(lambda s, _: s.update(user="ada"))
+    assert visit(write_during_step_up) == (409, "session_changed")
+    assert curfew.sessions("ada")
+
+
+@pytest.mark.parametrize(
+    ("staff", "own", "lifetime"), [(False, {}, "browser"), (True, {}, None), (False, {"remember": True}, None)]
+)
+def test_impersonation_inherits_the_lifetime_of_the_cookie(
+    curfew: StandIn, serve: Any, staff: bool, own: dict[str, bool], lifetime: str | None
+) -> None:
+    visit = serve(user_key="user")
+    visit(lambda _, c: c.login("sam", remember=staff))
+    visit(lambda s, c: c.login("ada", actor={"reason": "ticket 4711"}, **own) or s.update(note=1))
+    assert [each["attributes"].get("cookie_lifetime") for each in curfew.sessions("ada")] == [lifetime]
+
+
+def test_serializer_that_bypasses_the_methods_of_a_dict_sees_the_values() -> None:
+    async def show(request: Request) -> Response:
+        return Response(pydantic_core.to_json(request.session))
+
+    app = Starlette(routes=[Route("/", change, methods=["POST"]), Route("/show", show)])
+    with TestClient(CurfewMiddleware(app, session=True)) as client:
+        client.post("/", json={"cart": ["tea"], "count": 1})
+        assert client.get("/show").json() == {"cart": ["tea"], "count": 1}

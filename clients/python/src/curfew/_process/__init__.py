@@ -1,7 +1,9 @@
 """Per-process state, and the hook for the fake cluster in tests."""
 
+import contextvars
 import os
 import sys
+import threading
 from collections.abc import Callable
 from typing import Any, Protocol
 
@@ -51,6 +53,13 @@ class PerProcess[T]:
     def values(self) -> list[T]:
         """Returns all existing values, including any inherited from the parent process."""
         return list(self._values.values())
+
+
+def start_thread(name: str, run: Callable[[], object]) -> threading.Thread:
+    """Starts a daemon thread. On free-threaded Python, it would by default keep the context of the current request."""
+    thread = threading.Thread(target=run, name=name, daemon=True, context=contextvars.Context())
+    thread.start()
+    return thread
 
 
 def is_lambda() -> bool:

@@ -12,6 +12,7 @@ from urllib.parse import urlencode
 
 from .._credentials import Credentials
 from .._http import NodeError, Request, Response, Sender
+from .._process import start_thread
 from ..settings import Settings
 from .clock import Clocks
 from .core import Core
@@ -79,8 +80,7 @@ class Feed:
                 # Python no longer tracks this gevent thread and would log its exit as an error.
                 threading.Event().wait()
 
-        thread = threading.Thread(target=run_and_park_if_forked, name=name, daemon=True)
-        thread.start()
+        thread = start_thread(name, run_and_park_if_forked)
         with self.lock:
             self.threads = [*(other for other in self.threads if other.is_alive()), thread]
 

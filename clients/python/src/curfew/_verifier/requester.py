@@ -83,7 +83,7 @@ class Requester:
                 with feed.lock:
                     if core.key_changes != changes:
                         return False  # The response may predate the key change.
-                    if response.headers.get("Curfew-Stale") == "true":
+                    if response.headers.get("curfew-stale") == "true":
                         stale_jwks = response.body
                         continue
                     core.set_keys(response.body, requested)

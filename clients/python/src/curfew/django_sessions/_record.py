@@ -1,15 +1,14 @@
 """The Curfew session behind a session key. Each call blocks."""
 
-from collections.abc import Mapping
+import base64
 from dataclasses import dataclass
 from typing import Any, Self
 
-from ..errors import LoginRequired
+from ..errors import CurfewError, LoginRequired
 from ..types import Session, SessionAnswer
-from ..web.data._entries import decode_entries
-from ..web.data._errors import report_data_errors
-from ..web.identity import Identity
-from ..web.nodes import run
+from ..web.data import Changes, check_entries, data_error, decode_value, key_changes, with_changes
+from ..web.nodes import Steps, run
+from ..web.state import LoggedIn
 from ._settings import engine_web
 
 _EPOCH = "1970-01-01T00:00:00Z"
@@ -19,7 +18,7 @@ _EPOCH = "1970-01-01T00:00:00Z"
 class Record:
     token: str
     session: Session
-    identity: Identity | None
+    identity: LoggedIn | None
     entries: dict[str, str]
 
     @classmethod
@@ -27,10 +26,11 @@ class Record:
         """Returns ``None`` only if a node says that there is no such session."""
         web = engine_web()
         try:
-            identity, response = run(web.identifier.with_data(web.nodes, token, touch=touch))
+            identity, response = run(web.identifier.ask(web.nodes, token, touch=touch, with_data=True))
         except LoginRequired:
             return None if touch else cls.fetch(token, touch=True)  # Only a login can be read without a touch.
-        return cls(token, response["session"], identity, decode_entries(response))
+        entries = check_entries(decode_value(base64.b64decode(response.get("data") or "") or None, {}))
+        return cls(token, response["session"], identity, entries)
 
     @classmethod
     def of(cls, token: str, response: SessionAnswer, entries: dict[str, str]) -> Self:
@@ -42,16 +42,10 @@ class Record:
         """The IDs of the user who has logged in and of their session. In an impersonation, that is the staff member."""
         return self.session.get("actor") or self.session
 
-    def write(self, changes: dict[str, str | None], *, clear: bool = False) -> None:
-        web, values = engine_web(), {key: text for key, text in changes.items() if text is not None}
-        body = {"session_token": self.token, "set": values, "remove": [*changes.keys() - values.keys()], "clear": clear}
-        with report_data_errors():
-            run(web.nodes.client.request("POST", "/v1/sessions/data", body))
-        self.entries = values if clear else self.entries
-        self.note(changes)
-
-    def note(self, changes: Mapping[str, str | None]) -> None:
-        self.entries = {key: text for key, text in {**self.entries, **changes}.items() if text is not None}
+    def write(self, changes: Changes, *, clear: bool = False) -> None:
+        body = {"session_token": self.token, **key_changes(changes, clear=clear)}
+        run_write(engine_web().nodes.client.request("POST", "/v1/sessions/data", body))
+        self.entries = with_changes({} if clear else self.entries, changes)
 
     def with_new_token(self, target: Any) -> Record:
         """Replaces the token of this session or of its owner's, which keeps its claims, limits, and provider."""
@@ -65,3 +59,10 @@ class Record:
 
     def end(self, reason: str = "logout") -> None:
         run(engine_web().nodes.client.revoke(session_id=self.owner["session_id"], reason=reason))
+
+
+def run_write[T](call: Steps[T]) -> T:
+    try:
+        return run(call)
+    except CurfewError as error:
+        raise data_error(error) from None

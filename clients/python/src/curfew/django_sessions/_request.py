@@ -1,8 +1,7 @@
 """Opens and saves a request's session for the middleware, and makes ``request.curfew`` follow Django's login."""
 
 import dataclasses
-from collections.abc import Callable, Mapping
-from functools import cached_property
+from collections.abc import Callable
 from typing import Any, cast
 
 from asgiref.sync import sync_to_async
@@ -16,9 +15,9 @@ from django.utils.asyncio import async_unsafe
 from ..errors import Unavailable
 from ..settings import settings_error
 from ..web import AsyncSession, LoginState
-from ..web.calls import TrackedCall
-from ..web.data import DataStore
-from ..web.identity import Identity
+from ..web.data import Changes, DataStore
+from ..web.nodes import BlockingNodes, Nodes
+from ..web.state import LoggedIn, Login, Unchecked, tracked
 from ._record import Record
 from ._settings import engine_web
 from ._store import Exchange, SessionStore
@@ -32,7 +31,7 @@ class EngineState(LoginState):
             raise settings_error("in MIDDLEWARE, put CurfewMiddleware after Django's SessionMiddleware")
         vars(self).update(vars(state))
         self.exchange = Exchange(request, state.request)
-        self._other_identity = state.identity
+        self._other_login, self._is_outage = state.login, isinstance(state.login, Unchecked) and not state.refusal
         self._key = request.session.session_key
 
     @property
@@ -45,22 +44,23 @@ class EngineState(LoginState):
         return cast("Record | None", vars(self.store).get("record"))
 
     @property
-    def identity(self) -> Identity | None:
-        return (self.record and self.record.identity) or self._other_identity
+    def login(self) -> Login:
+        return (self.record and self.record.identity) or self._other_login
 
-    @identity.setter
-    def identity(self, identity: Identity | None) -> None:
+    @login.setter
+    def login(self, login: Login) -> None:
         record = self.record
-        if not (identity and identity.token and record and identity.session.session_id == record.session["session_id"]):
-            self._other_identity = identity
-        elif identity.token == record.token:
-            record.identity = identity
+        session_id = record and record.session["session_id"]
+        if not (record and isinstance(login, LoggedIn) and login.token and login.session.session_id == session_id):
+            self._other_login = login
+        elif login.token == record.token:
+            record.identity = login
         else:
-            self.store.adopt(dataclasses.replace(record, token=identity.token, identity=identity))
+            self.store.adopt(dataclasses.replace(record, token=login.token, identity=login))
             self.store.modified = True
 
-    def read(self) -> Identity | None:
-        if self.exchange.is_open and self.outage is None:
+    def read(self) -> LoggedIn | None:
+        if self.exchange.is_open and not self._is_outage:
             if self.store.has_unsaved_user:
                 _save_user(self.store)
             # REST framework's views and the devices page rely on this check instead of Django's.
@@ -73,7 +73,7 @@ class EngineState(LoginState):
         try:
             record = self.store.record
         except Unavailable as error:
-            self.outage = error
+            self._other_login, self._is_outage = Unchecked(error), True
             if engine_web().on_outage == "reject":
                 raise
             return
@@ -87,7 +87,7 @@ class EngineState(LoginState):
     def close(self, status: int) -> None:
         """Saves before Django's middleware would, so that a failure gets its own status and leaves the cookie alone."""
         exchange, store = self.exchange, self.store
-        store.accessed &= self.outage is None or "record" in vars(store)  # Other middleware would repeat the read.
+        store.accessed &= not self._is_outage or "record" in vars(store)  # Other middleware would repeat the read.
         try:
             try:
                 for kept, (user_id, session_hash) in exchange.kept.items():
@@ -116,11 +116,11 @@ class EngineSession(AsyncSession):
 
     state: Any
 
-    @TrackedCall
+    @tracked
     async def login(self, /, user_id: str, **options: Any) -> None:
         self.check_login(user_id, options)
         if options.get("rotation") is None:
-            await self.call_django(self._log_in, user_id, options)
+            await call_django(self.nodes, self._log_in, user_id, options)
             return
         if self.state.read() and self.state.record and self.state.record.identity:
             await self.logout()
@@ -128,17 +128,10 @@ class EngineSession(AsyncSession):
 
     async def end_login(self, refresh_token: str | None = None, revocation: Any = None) -> None:
         await super().end_login(refresh_token, revocation)
-        await self.call_django(auth.logout, self.state.exchange.request)
+        await call_django(self.nodes, auth.logout, self.state.exchange.request)
 
-    @cached_property
     def data_store(self) -> DataStore:
-        return _EngineData(self)
-
-    async def call_django(self, function: Callable[..., object], *arguments: object) -> None:
-        if self._nodes is self.web.nodes:
-            function(*arguments)
-        else:
-            await sync_to_async(function)(*arguments)
+        return _EngineData(self.state, self.nodes)
 
     def _log_in(self, user_id: str, options: dict[str, Any]) -> None:
         request, store = self.state.exchange.request, self.state.store
@@ -156,26 +149,25 @@ class _EngineData(DataStore):
 
     state: Any
 
-    def __init__(self, session: EngineSession) -> None:
-        super().__init__(session.web, session.state, session._nodes)
-        self._call_django = session.call_django
+    def _owner(self) -> tuple[str, str | None]:
+        record = self.state.record
+        return super()._owner() if self.state.identity else ("session_token", record and record.token)
 
-    def _owner(self, identity: Identity | None) -> str | None:
-        return super()._owner(identity) if identity else self.state.record and self.state.record.token
+    async def _create_owner(self) -> None:
+        if self.state.record is None:
+            await call_django(self._nodes, self.state.store.cycle_key)
+            await call_django(self._nodes, self.state.store.save)
 
-    def _credential(self, identity: Identity | None) -> dict[str, Any]:
-        return super()._credential(identity) if identity else {"session_token": self._owner(None)}
-
-    def _require_browser_id(self) -> None:
-        pass
-
-    async def _save(
-        self, identity: Identity | None, changes: Mapping[str, str | None], *rest: Any, **more: Any
-    ) -> bool:
-        if self._owner(identity) is None and any(changes.values()):
-            await self._call_django(self.state.store.cycle_key)
-            await self._call_django(self.state.store.save)
-        is_saved = await super()._save(identity, changes, *rest, **more)
-        if is_saved and self.state.record and self.state.record.identity is identity:
+    async def _save(self, changes: Changes, expect: Changes | None = None, *, clear: bool = False) -> bool:
+        is_saved = await super()._save(changes, expect, clear=clear)
+        if is_saved and self.state.record and self.state.record.identity is self.state.identity:
             self.state.store.note_saved(self.state.record, changes)
         return is_saved
+
+
+async def call_django(nodes: Nodes, function: Callable[..., object], *arguments: object) -> None:
+    """Calls a function that blocks, in a thread if the request runs under asyncio."""
+    if isinstance(nodes, BlockingNodes):
+        function(*arguments)
+    else:
+        await sync_to_async(function)(*arguments)

@@ -10,7 +10,8 @@ from django.dispatch import receiver
 from django.utils.module_loading import import_string
 
 from ..settings import settings_error
-from ..web import LoginState, Web
+from ..web import Web
+from ..web.state import Anonymous
 
 NAME = "curfew.django_sessions"
 
@@ -21,16 +22,13 @@ class EngineWeb(Web):
     def __init__(self, login_options: str | None = None, **options: Any) -> None:
         if not apps.is_installed(NAME):
             raise settings_error(f'add "{NAME}" to INSTALLED_APPS, so that a password change revokes sessions')
-        if unused := options.keys() & {"cookie", "remember"}:
-            raise settings_error(f"Django sets the session cookie; replace {min(unused)} with its SESSION_ setting")
+        if unused := options.keys() & {"cookie", "remember", "partitioned"}:
+            raise settings_error(f"Django sets the session cookie; remove {min(unused)}, and use its SESSION_ settings")
         super().__init__(**options)
         self.login_options = import_string(login_options) if login_options else None
 
-    async def _authenticate_cookie(self, *_: object) -> None:
-        pass
-
-    def delete_cookie(self, state: LoginState) -> None:
-        pass
+    async def login_in_cookie(self, *_: object) -> Anonymous:
+        return Anonymous()
 
 
 @functools.cache

@@ -15,7 +15,7 @@ from ._keys import token_for
 class _DjangoCookie(SessionCookie):
     def found(self, request: WebRequest) -> dict[str, str]:
         token = token_for(parse_cookie(request.header("cookie") or "").get(settings.SESSION_COOKIE_NAME))
-        return {token: settings.SESSION_COOKIE_NAME} if token and not (self.is_refresh or self.is_browser) else {}
+        return {token: settings.SESSION_COOKIE_NAME} if token and not self.suffix else {}
 
 
 class WebSocketMiddleware(CurfewMiddleware):
@@ -23,9 +23,6 @@ class WebSocketMiddleware(CurfewMiddleware):
 
     @functools.cached_property
     def _web(self) -> Web:
-        options: Any = {
-            name: value for name, value in getattr(settings, "CURFEW", {}).items() if name != "login_options"
-        }
-        web = Web(**options | self._options)
-        web.cookie = _DjangoCookie()
-        return web
+        options: Any = getattr(settings, "CURFEW", {}) | self._options
+        options.pop("login_options", None)
+        return Web(**options).with_cookie(_DjangoCookie())

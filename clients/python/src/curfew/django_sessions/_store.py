@@ -4,6 +4,7 @@ import contextlib
 import functools
 import json
 import re
+import weakref
 from collections.abc import Iterator, Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass, field
@@ -20,20 +21,23 @@ from django.utils.crypto import get_random_string
 from django.utils.module_loading import import_string
 
 from ..errors import CurfewError, LoginRequired
+from ..types import SessionAnswer
 from ..web import AsyncSession, LoginState, WebRequest
-from ..web.data._entries import encode_entries
-from ..web.data._errors import report_data_errors
-from ..web.data._lifetime import RENEW_AFTER, RESERVED_PREFIX
-from ..web.data._values import SessionValues
+from ..web.data import RESERVED_PREFIX, Changes, key_changes, with_changes
+from ..web.guard import reject_unknown
 from ..web.nodes import run
+from ..web.objects.lifetime import RENEW_AFTER
+from ..web.objects.values import SessionValues
+from ..web.session import LOGIN_OPTIONS
+from ..web.state import LoggedIn
 from ._keys import key_for, token_for
-from ._record import Record
+from ._record import Record, run_write
 from ._settings import engine_web
 
 EXPIRES_KEY = "curfew:expires"
+EXPIRY_KEY = "_session_expiry"
 HIJACK_KEY = "hijack_history"
 """The users to whom django-hijack can return. The first is the staff member."""
-_NO_REQUEST = WebRequest("GET", "", "", "", None, lambda _: None)
 
 
 @dataclass
@@ -49,11 +53,12 @@ class Exchange:
     """The user ID and the new session hash for each login that has changed its own password."""
 
 
-active_exchange: ContextVar[Exchange | None] = ContextVar("active_exchange", default=None)
+active_exchange: ContextVar[weakref.ref[Exchange] | None] = ContextVar("active_exchange", default=None)
+"""The reference is weak, because a thread can inherit it and outlive the request."""
 
 
 def current_exchange() -> Exchange | None:
-    exchange = active_exchange.get()
+    exchange = (reference := active_exchange.get()) and reference()
     return exchange if exchange and exchange.is_open else None
 
 
@@ -83,7 +88,7 @@ class SessionStore(SessionBase):
 
     @_session_cache.setter
     def _session_cache(self, values: dict[str, Any]) -> None:
-        self._values: SessionValues = values if isinstance(values, SessionValues) else SessionValues()
+        self._values: SessionValues = values if isinstance(values, SessionValues) else self._new_values()
         if self._values is not values:
             self._values.update(values)
 
@@ -95,13 +100,15 @@ class SessionStore(SessionBase):
         user_id, record = self._user_id(), self.record
         if record is None or user_id is None:
             return user_id != (record and record.session["user_id"])
-        staff = (dict.get(self._values, HIJACK_KEY) or [record.owner["user_id"]])[0]
+        staff = (self._values.get(HIJACK_KEY) or [record.owner["user_id"]])[0]
         return (user_id, str(staff)) != (record.session["user_id"], record.owner["user_id"])
 
     def load(self) -> dict[str, Any]:
         if self.record is None:
             self._session_key = None
-        return SessionValues().fill({key: self._decode(text) for key, text in self._stored().items()}, bool)
+        values = self._new_values()
+        values.fill(self._stored())
+        return values
 
     def exists(self, session_key: str) -> bool:
         return type(self)(session_key)._fetch(touch=False) is not None
@@ -160,15 +167,14 @@ class SessionStore(SessionBase):
         """Internal. Switches to a new session or token."""
         self.record, self._session_key, self._is_new_key = record, key_for(record.token), False
 
-    def note_saved(self, record: Record, changes: Mapping[str, str | None]) -> None:
+    def note_saved(self, record: Record, changes: Changes) -> None:
         """Internal. Includes changes that were stored through ``request.curfew.data``."""
         self.keys()  # Loads the session.
-        record.note(changes)
-        for key, text in changes.items():
-            dict.pop(self._values, key, None)
-            dict.update(self._values, {key: self._decode(text)} if text else {})
-        self._values.unread -= changes.keys()
-        self._values.assigned -= changes.keys()
+        record.entries = with_changes(record.entries, changes)
+        for key in changes:
+            self._values.pop(key, None)
+        self._values.mark_saved(changes)
+        self._values.fill(with_changes({}, changes))
 
     def start(self, options: Mapping[str, Any]) -> None:
         """Internal. Moves the values to a new session. ``options`` take precedence over the callback's."""
@@ -182,40 +188,41 @@ class SessionStore(SessionBase):
         token = token_for(self.session_key)
         if token is None:
             raise ValueError("a session key must consist of 20 to 256 lowercase letters and digits")
-        entries: Any = self._values.changes({}, self._encode, self._decode) | {EXPIRES_KEY: str(self._expires_at())}
-        fields: Any = {"session_token": token, "data": encode_entries(entries)}
+        options = {**self._login_options(user_id), **options} if user_id else {}
+        owner = str(options["actor"]["user_id"]) if "actor" in options else user_id
+        flushed = self._exchange.flushed if self._exchange and user_id else []
+        previous = next((each for each in flushed if each.owner["user_id"] == owner), None)
+        if previous and (owner != user_id or "actor" in previous.session) and EXPIRY_KEY in previous.entries:
+            # An impersonation has the lifetime of the staff member's login, and so does the return from it.
+            self.setdefault(EXPIRY_KEY, self._decode(previous.entries[EXPIRY_KEY]))
+        entries: Any = self._values.changes(is_new=True) | {EXPIRES_KEY: str(self._expires_at())}
+        fields: Any = {"session_token": token, "data_changes": key_changes(entries, clear=True)}
         if user_id is None:
-            with report_data_errors():
-                response = run(engine_web().nodes.client.start(**fields, ttl_seconds=self._age(), cap_lifetimes=True))
+            response = run_write(engine_web().nodes.client.start(**fields, ttl_seconds=self._age(), cap_lifetimes=True))
             record = Record.of(token, response, entries)
             if visitor:
                 visitor.end("new key")
-        else:
-            fields |= {"visitor_token": visitor.token} if visitor else {}
-            record = self._log_in(user_id, {**self._login_options(user_id), **options, **fields}, entries)
-        self.adopt(record)
-        self._values.mark_saved()
-
-    def _log_in(self, user_id: str, options: dict[str, Any], entries: dict[str, Any]) -> Record:
-        web, exchange, actor = engine_web(), self._exchange, options.pop("actor", None)
-        flushed, owner = exchange.flushed if exchange else [], str(actor["user_id"]) if actor else user_id
-        previous = next((each for each in flushed if each.owner["user_id"] == owner), None)
-        state = LoginState(exchange.web_request if exchange else _NO_REQUEST)
-        state.login_defaults = lambda: {"idle_timeout_seconds": self._age()}
-        if owner != user_id:  # Without a previous login of the actor, the state has no identity and the login fails.
-            state.identity = previous.with_new_token(previous.owner).identity if previous else None
-            options["actor"] = {"reason": actor["reason"]}
-        if owner == user_id and previous and "actor" in previous.session:  # The staff member returns.
+        elif previous and owner == user_id and "actor" in previous.session:  # The staff member returns.
             record = previous.with_new_token(previous.owner)
             record.write(entries, clear=True)
         else:
-            replaced = previous.token if previous and owner == user_id else None
-            with report_data_errors():
-                response = run(AsyncSession(web, state, web.nodes).start(user_id, options, replaced))
-            record = Record.of(options["session_token"], response, entries)
+            fields |= {"visitor_token": visitor.token} if visitor else {}
+            record = Record.of(token, self._log_in(user_id, options | fields, previous), entries)
         if previous:
             flushed.remove(previous)
-        return record
+        self.adopt(record)
+        self._values.stored = {}
+        self._values.mark_saved(entries)
+
+    def _log_in(self, user_id: str, options: dict[str, Any], previous: Record | None) -> SessionAnswer:
+        actor, staff = options.pop("actor", None), None
+        reject_unknown("login", options, LOGIN_OPTIONS - {"remember", "rotation"})
+        if actor and str(actor["user_id"]) != user_id:  # Without a previous login of the actor, the login fails.
+            staff = previous.with_new_token(previous.owner).identity if previous else None
+            options["actor"], options["remember"], previous = {"reason": actor["reason"]}, True, None
+        session = _session(self._exchange, staff)
+        fields = run(session.login_fields(options, {"idle_timeout_seconds": self._age()}))
+        return run_write(session.start(user_id, fields, previous.token if previous else None, None))
 
     def _login_options(self, user_id: str) -> dict[str, Any]:
         history, callback = self.get(HIJACK_KEY), engine_web().login_options
@@ -229,9 +236,10 @@ class SessionStore(SessionBase):
         return options
 
     def _write(self, record: Record) -> None:
-        web, changes = engine_web(), self._values.changes(self._stored(), self._encode, self._decode)
+        self._values.stored = self._stored()  # Django replaces the values to clear them.
+        web, changes = engine_web(), self._values.changes()
         delay, age = self._expires_at() - float(record.entries.get(EXPIRES_KEY, 0)), self._age()
-        is_renewed = "_session_expiry" in changes or abs(delay) >= age * RENEW_AFTER
+        is_renewed = EXPIRY_KEY in changes or abs(delay) >= age * RENEW_AFTER
         if is_renewed:
             changes[EXPIRES_KEY] = str(self._expires_at())
         if changes:
@@ -239,10 +247,10 @@ class SessionStore(SessionBase):
         if is_renewed and record.identity is None:
             run(web.nodes.client.authenticate(session_token=record.token, extend_seconds=age, cap_lifetimes=True))
         elif is_renewed and delay < 0:  # Services renew the JWT without reading the data.
-            session = AsyncSession(web, LoginState(_NO_REQUEST, record.identity), web.nodes)
+            session = _session(None, record.identity)
             run(session.change(idle_timeout_seconds=age))
             record.identity = session.state.identity
-        self._values.mark_saved()
+        self._values.mark_saved(changes)
 
     def _fetch(self, *, touch: bool) -> Record | None:
         token = token_for(self.session_key)
@@ -265,8 +273,13 @@ class SessionStore(SessionBase):
     def _change_key(self) -> None:
         self._session_key, self._is_new_key = get_random_string(32, VALID_KEY_CHARS), True
 
+    def _new_values(self) -> SessionValues:
+        values = SessionValues()
+        values.encode, values.decode = self._encode, self._decode
+        return values
+
     def _user_id(self) -> str | None:
-        user_id = dict.get(self._values, SESSION_KEY)
+        user_id = self._values.get(SESSION_KEY)
         return None if user_id is None else str(user_id)
 
     def _age(self) -> int:
@@ -285,6 +298,11 @@ class SessionStore(SessionBase):
     def _decode(self, text: str) -> Any:
         escaped = re.sub("[^\0-\xff]", lambda match: json.dumps(match[0])[1:-1], text)  # `data` doesn't escape these.
         return self.serializer().loads(escaped.encode("latin-1"))
+
+
+def _session(exchange: Exchange | None, identity: LoggedIn | None) -> AsyncSession:
+    request = exchange.web_request if exchange else WebRequest("GET", "", "", "", None, lambda _: None)
+    return AsyncSession(engine_web(), LoginState(request, engine_web(), identity), engine_web().nodes)
 
 
 def is_engine_active() -> bool:

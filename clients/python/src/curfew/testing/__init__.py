@@ -13,9 +13,7 @@ from typing import Any, Literal, Self
 from .. import _process
 from ..client import Client
 from ..types import Session
-from ..web.cookie import STAND_IN_COOKIE, is_refresh_token, is_session_token
-from ..web.cookie_ends import lifetime_attributes
-from ..web.refresh_tokens import DELIVERY_ATTRIBUTE
+from ..web.cookie import DELIVERY_ATTRIBUTE, STAND_IN_COOKIE, is_refresh_token, is_session_token, lifetime_attributes
 from .node import RunningNode, start_node
 from .routes import Routes
 from .store import Record

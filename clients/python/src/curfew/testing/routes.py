@@ -17,10 +17,10 @@ from .._verifier.messages import SESSION_ID
 from ..errors import CurfewError, Unavailable
 from ..settings import Settings
 from ..web.cookie import is_refresh_token
-from ..web.data._entries import encode_value
+from ..web.data import encode_value
 from ..web.guard import Guard
 from ..web.identity import REPLACED
-from ..web.state import StepUpNeeded
+from ..web.responses import StepUpNeeded
 from ._browsers import Browsers
 from ._operations import Operations, matches
 from .feeds import ISSUER, confirmation, encode

@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from .._verifier.messages import Revocation
-from ..web._schedule import DEFAULT_TOUCH_INTERVAL_SECONDS
+from ..web.identity import DEFAULT_TOUCH_INTERVAL_SECONDS
 from .feeds import ISSUER, Feeds, encode
 from .rotation import Rotation
 

@@ -7,7 +7,6 @@ WSGI nor ASGI has an API for resets, so this module knows where the common serve
 
 import asyncio
 import contextlib
-import logging
 import os
 import socket
 import struct
@@ -16,6 +15,7 @@ from collections.abc import Iterator, Mapping
 from types import FrameType
 from typing import Any
 
+from .nodes import log
 from .request import HTTP_1_0, WebRequest
 
 _NO_LINGER = struct.pack("ii", 1, 0)
@@ -27,29 +27,31 @@ class TruncationWarning:
     """Warns once if an aborted download would look complete under this server."""
 
     def __init__(self) -> None:
-        self._has_warned = False
-        self._checked_versions: set[str] = set()
+        self._checked_versions: set[str] | None = set()
         if "granian" in sys.modules:
             self._warn("Granian cannot reset a connection")
 
     def check(self, request: WebRequest) -> None:
         """Checks the first request of each HTTP version, because only a request exposes the server's socket."""
-        if self._has_warned or request.can_abort is None or request.http_version in self._checked_versions:
-            return
-        self._checked_versions.add(request.http_version)
-        if not request.can_abort():
-            self._warn("the SDK cannot find a TCP connection to reset under this server")
+        checked, source = self._checked_versions, request.connection
+        if checked is not None and request.http_version not in checked and source:
+            checked.add(request.http_version)
+            if not (_can_abort_wsgi if "REQUEST_METHOD" in source else _can_abort_asgi)(source):
+                self._warn("the SDK cannot find a TCP connection to reset under this server")
 
     def _warn(self, cause: str) -> None:
-        self._has_warned = True
-        logging.getLogger("curfew").warning(
-            "%s, so over HTTP/1.0 or uWSGI, a download that is interrupted when its session ends looks complete; "
-            "in nginx set `proxy_http_version 1.1`, or send Content-Length",
-            cause,
-        )
+        self._checked_versions = None
+        problem = "over HTTP/1.0 or uWSGI, a download that is interrupted when its session ends looks complete"
+        log.warning("%s, so %s; in nginx set `proxy_http_version 1.1`, or send Content-Length", cause, problem)
 
 
-def can_abort_wsgi(environ: Mapping[str, Any]) -> bool:
+def reset(request: WebRequest) -> None:
+    """Resets the request's connection, if the server allows it."""
+    if source := request.connection:
+        (_reset_wsgi if "REQUEST_METHOD" in source else _reset_asgi)(source)
+
+
+def _can_abort_wsgi(environ: Mapping[str, Any]) -> bool:
     """Whether the client could detect an aborted download."""
     if environ.get("SERVER_PROTOCOL", "").removeprefix("HTTP/") not in HTTP_1_0 and "uwsgi.version" not in environ:
         return True
@@ -63,7 +65,7 @@ def can_abort_wsgi(environ: Mapping[str, Any]) -> bool:
         return False
 
 
-def can_abort_asgi(scope: Mapping[str, Any]) -> bool:
+def _can_abort_asgi(scope: Mapping[str, Any]) -> bool:
     """Whether the client could detect an aborted download."""
     if scope["type"] != "http" or scope.get("http_version") not in HTTP_1_0:
         return True
@@ -78,7 +80,7 @@ def can_abort_asgi(scope: Mapping[str, Any]) -> bool:
         return False
 
 
-def reset_wsgi(environ: Mapping[str, Any]) -> None:
+def _reset_wsgi(environ: Mapping[str, Any]) -> None:
     """Resets the connection of gunicorn, uWSGI, waitress, or the development server of Flask or Django."""
     if os.name != "posix":
         return
@@ -92,7 +94,7 @@ def reset_wsgi(environ: Mapping[str, Any]) -> None:
             os.dup2(placeholder.fileno(), descriptor, inheritable=False)
 
 
-def reset_asgi(scope: Mapping[str, Any]) -> None:
+def _reset_asgi(scope: Mapping[str, Any]) -> None:
     """Resets the connection of uvicorn, Hypercorn or Daphne. Middleware hides the connection, but not its task."""
     with contextlib.suppress(*_INTROSPECTION_ERRORS):
         # After an error, Daphne leaves a started response open, regardless of the HTTP version.
@@ -114,18 +116,14 @@ def _transports(scope: Mapping[str, Any]) -> Iterator[Any]:
 
 
 def _transport(frame: FrameType, scope: Mapping[str, Any]) -> Any:
-    """Returns the request's transport if the frame belongs to the request's task."""
+    """Returns the request's transport if the frame is its task's. Each connection has its own ``server`` object."""
     if frame.f_code.co_name == "run_asgi":
         cycle = frame.f_locals["self"]
-        # Each connection has a separate object for this address.
         return cycle.transport if scope["server"] and cycle.scope["server"] is scope["server"] else None
     if frame.f_code.co_name == "_handle" and frame.f_globals["__name__"].startswith("hypercorn."):
         stream = frame.f_locals["send"].__self__
-        return (
-            stream.send.__self__.send.__self__.writer.transport
-            if _belongs_to_scope(stream.scope["headers"], scope)
-            else None
-        )
+        if scope["server"] and stream.scope["server"] is scope["server"]:
+            return stream.send.__self__.send.__self__.writer.transport
     return None
 
 
@@ -135,13 +133,8 @@ def _daphne_requests(scope: Mapping[str, Any]) -> Iterator[Any]:
     owners = [getattr(timer.func, "__self__", None) for timer in reactor.getDelayedCalls()]
     server = next((owner for owner in owners if isinstance(owner, server_class)), None)
     for request in list(server.connections if server else ()):
-        if _belongs_to_scope(getattr(request, "clean_headers", None), scope):
+        if getattr(request, "clean_headers", None) is scope["headers"]:  # Copies of a scope share this list.
             yield request
-
-
-def _belongs_to_scope(headers: object, scope: Mapping[str, Any]) -> bool:
-    """Copies of a scope share its list of headers."""
-    return headers is scope["headers"]
 
 
 def _descriptor(environ: Mapping[str, Any]) -> int:

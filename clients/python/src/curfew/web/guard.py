@@ -1,18 +1,24 @@
-"""Internal. The requirements that a guard places on a login."""
+"""Internal. The requirements that a guard places on a login, and the checks for a guard that has no effect."""
 
 import contextlib
+import functools
 import inspect
 import math
+import sys
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import FrameType
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Protocol, get_args, overload
 
 from ..errors import SettingsError
 from ..settings import settings_error
 from ..types import AcrName
 
+type View = Callable[..., Any]
+
 LEVELS = ("aal1", "aal2", "aal3")
+LAYERS_MAX = 64
+"""The maximum number of middleware layers around an ASGI application."""
 DECORATORS_MAX = 6
 """The maximum number of decorators to unwrap between a guard and a function."""
 _BELOW_A_GUARD: weakref.WeakSet[Any] = weakref.WeakSet()
@@ -43,8 +49,7 @@ class Guard(NamedTuple):
             raise UnknownOption(message, code="invalid_settings")
         if acr is not None and acr not in LEVELS:
             raise settings_error(f"acr must be one of {', '.join(LEVELS)}")
-        age = max_age_seconds
-        if age is None:
+        if (age := max_age_seconds) is None:
             return cls(acr)
         if isinstance(age, bool) or not isinstance(age, (int, float)) or not 0 <= age < math.inf:
             raise settings_error("max_age_seconds must be a non-negative number")
@@ -60,24 +65,35 @@ class Guard(NamedTuple):
         return bool(claims.get("amr")) and now() - int(reached_at) <= self.max_age_seconds
 
 
-def decorate(protect: Callable[[Any], Any], view: object) -> Any:
-    """Returns the guarded view, or the decorator if ``view`` is ``None``.
+class GuardDecorator(Protocol):
+    """The type of each framework's ``login_required``."""
 
-    Only views are accepted, because a framework that passed a request would treat the truthy result as permission.
-    """
+    @overload
+    def __call__[V: View](self, app: V, *, acr: AcrName | None = None, max_age_seconds: int | None = None) -> V: ...
+    @overload
+    def __call__[V: View](
+        self, *, acr: AcrName | None = None, max_age_seconds: int | None = None
+    ) -> Callable[[V], V]: ...
 
-    def decorator(app: Any) -> Any:  # ASGI frameworks pass it by this name.
-        if not issubclass(app.__class__, Callable):  # type: ignore[arg-type]  # Flask's `request` is a callable proxy.
-            raise UnknownOption(
-                'login_required is a decorator, and takes its options by name, such as acr="aal2"; '
-                "to check a request, call its session's `require`",
-                code="invalid_settings",
-            )
+
+def guard_decorator(protect: Callable[[Guard, Any], Any]) -> GuardDecorator:
+    """Makes ``login_required`` from the function that wraps a view. ASGI frameworks pass the view as ``app``."""
+
+    def decorate(guard: Guard, app: Any) -> Any:
+        # A framework that passed a request would treat the truthy result as permission. Flask's is a callable proxy.
+        if not issubclass(app.__class__, Callable):  # type: ignore[arg-type]
+            usage = 'login_required is a decorator, and takes its options by name, such as acr="aal2"'
+            raise UnknownOption(f"{usage}; to check a request, call its session's `require`", code="invalid_settings")
         caller = next(frame for frame in callers() if not str(frame.f_globals.get("__name__")).startswith("curfew."))
         _BELOW_A_GUARD.update(_wrappers_of_pending_definition(app, caller))
-        return protect(app)
+        return protect(guard, app)
 
-    return decorator if view is None else decorator(view)
+    def login_required(app: Any = None, *, acr: Any = None, max_age_seconds: Any = None, **unknown: object) -> Any:
+        decorator = functools.partial(decorate, Guard.of(acr, max_age_seconds, unknown))
+        return decorator if app is None else decorator(app)
+
+    login_required.__doc__ = protect.__doc__
+    return login_required
 
 
 def is_below_a_guard(view: object) -> bool:
@@ -115,3 +131,51 @@ def is_bound_to_its_name(view: Any) -> bool:
 def describe_guard_above_route(view: Any) -> str:
     """The message for a guard that no request can reach."""
     return f"login_required does not guard {view.__name__}; put it below the route decorator, or below all of them"
+
+
+def refuse_unreachable_guards(*apps: object) -> None:
+    """Checks the routes of FastAPI, Starlette and Quart."""
+    seen: set[int] = set()
+    for view, dependant in (route for app in apps for route in _routes(app, seen)):
+        if is_below_a_guard(view):
+            raise settings_error(describe_guard_above_route(view))
+        if dependant is not None:
+            _reject_dependency_as_input(dependant)
+
+
+def _routes(app: Any, seen: set[int]) -> Iterator[tuple[Any, Any]]:
+    """Yields each view with its FastAPI dependency tree. ``seen`` handles applications mounted in themselves."""
+    for _ in range(LAYERS_MAX):
+        app = getattr(app, "__self__", app)  # Quart passes its method `asgi_app`.
+        if hasattr(app, "routes") or hasattr(app, "view_functions"):
+            break
+        app = getattr(app, "app", None)
+    if id(app) in seen:
+        return
+    seen.add(id(app))
+    if isinstance(views := getattr(app, "view_functions", None), dict):
+        yield from ((view, None) for view in views.values())
+    if isinstance(routes := getattr(app, "routes", None), list):
+        fastapi = sys.modules.get("fastapi.routing")  # It keeps an included router as one route.
+        for route in fastapi.iter_route_contexts(routes) if fastapi else routes:
+            yield getattr(route, "endpoint", None), getattr(route, "dependant", None)
+            if hasattr(route, "routes"):
+                yield from _routes(route.app, seen)
+
+
+def _reject_dependency_as_input(dependant: Any) -> None:
+    """FastAPI sees the ``UserId`` dependency only if it is the entire type. Otherwise the client supplies the value."""
+    for field in (*dependant.path_params, *dependant.query_params, *dependant.body_params):
+        if _has_dependency(field.field_info.annotation) or _has_dependency(field.field_info.default):
+            route = getattr(dependant.call, "__name__", "a route")
+            fix = (
+                "write `name: UserId` or `name: Session`, with no `| None`. For an optional user, read session.user_id"
+            )
+            raise settings_error(f"a visitor can choose the parameter {field.name} of {route}; {fix}")
+    for inner in dependant.dependencies:
+        _reject_dependency_as_input(inner)
+
+
+def _has_dependency(annotation: Any) -> bool:
+    is_curfew_dependency = getattr(getattr(annotation, "dependency", None), "__module__", None) == "curfew.fastapi"
+    return is_curfew_dependency or any(map(_has_dependency, get_args(annotation)))

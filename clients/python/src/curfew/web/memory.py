@@ -1,95 +1,104 @@
-"""Internal. Caches the current JWT of each session token that this process has seen recently."""
+"""Internal. What this process knows about the sessions that it has seen recently."""
 
 import hashlib
 import threading
 import time
 from collections import OrderedDict
+from datetime import datetime
 from typing import NamedTuple
 
-from ..errors import EndReason
+from ..errors import LoginRequired
+from ..types import Session
 
 SESSIONS_MAX = 10_000
 REFUSAL_SECONDS = 60.0
 """How long a rejection is cached."""
 
 
-class Refusal(NamedTuple):
-    """The reason that a session token was rejected."""
+class Lifetime(NamedTuple):
+    """What determines how long a login's cookie lasts."""
 
-    code: str
-    is_replaced: bool | None
-    """Whether a newer login or a step-up replaced the token, if that is known."""
-    end_reason: EndReason | None = None
-    is_provisional: bool = False
-    """Whether the session was active, but has a guessed user and therefore no JWT."""
+    session_id: str
+    attribute: object
+    """The session's ``cookie_lifetime``: ``browser``, a number of seconds, or nothing."""
+    remaining_seconds: int
+
+    @classmethod
+    def of(cls, session: Session) -> Lifetime:
+        """Uses only the node's timestamps, so local clock skew has no effect."""
+        remaining = parse_time(session["expires_at"]) - parse_time(session["last_seen_at"])
+        return cls(session["session_id"], session["attributes"].get("cookie_lifetime"), max(round(remaining), 1))
 
     @property
-    def is_over(self) -> bool:
-        """Whether the cookie is safe to delete, because the browser can't have received a newer one."""
-        return self.code == "session_expired" or (self.code == "session_revoked" and self.is_replaced is False)
+    def max_age(self) -> int | None:
+        """``None`` if the cookie ends with the browser."""
+        if str(self.attribute).isdecimal():
+            return min(self.remaining_seconds, int(str(self.attribute)))
+        return None if self.attribute == "browser" else self.remaining_seconds
 
 
-class CacheEntry(NamedTuple):
-    """A cache entry: a token's JWT or its rejection."""
+class Entry:
+    """One session. Its times are Unix seconds, except for that of a rejection."""
 
-    jwt: str = ""
-    refusal: Refusal | None = None
-    since: float = 0.0
+    verdict: str | LoginRequired | None = None
+    """The token's newest JWT, or its rejection. Without either, the next request calls a node."""
+    refused_at = 0.0
+    touch_at = 0.0
+    """When a request next calls a node in the background, to report activity or to renew the JWT early."""
+    renew_at = 0.0
+    """The earliest time at which a slow handler may do so."""
+    expires_at = ""
+    extension: int | None = None
+    """A ``Max-Age`` that the browser has yet to receive, because the session was extended."""
+
+    @property
+    def refusal(self) -> LoginRequired | None:
+        """The rejection, unless it is too old."""
+        is_recent = time.monotonic() - self.refused_at <= REFUSAL_SECONDS
+        return verdict if isinstance(verdict := self.verdict, LoginRequired) and is_recent else None
+
+    def note_expiry(self, session: Session) -> None:
+        """Detects a cookie that would expire before its session."""
+        # A new session's lifetime is a whole number of seconds, so a different fraction indicates an extension.
+        known, self.expires_at = self.expires_at, session["expires_at"]
+        has_fraction = self.expires_at.partition(".")[2] != session["started_at"].partition(".")[2]
+        if self.extension is not None or (self.expires_at > known if known else has_fraction):
+            self.extension = Lifetime.of(session).max_age
 
 
-def key_of(token: str) -> bytes:
-    """Hashes a session token, so that the cache never contains the token itself."""
-    return hashlib.sha256(token.encode()).digest()
-
-
-class JwtMemory:
-    """A thread-safe LRU cache."""
+class Memory:
+    """A thread-safe LRU cache. Its keys are hashes, so it never contains a session token."""
 
     def __init__(self, sessions_max: int = SESSIONS_MAX) -> None:
         self._sessions_max = sessions_max
-        self._entries: OrderedDict[bytes, CacheEntry] = OrderedDict()
+        self._entries: OrderedDict[bytes, Entry] = OrderedDict()
         self._lock = threading.Lock()
         self.login_at = float("-inf")
-        """The monotonic time at which this process last set a cookie."""
+        """The monotonic time at which this process last set a session cookie."""
 
-    def __len__(self) -> int:
-        return len(self._entries)
-
-    def find(self, key: bytes) -> CacheEntry | None:
-        """Returns a token's entry, unless it is an expired rejection."""
+    def find(self, credential: str) -> Entry:
+        """Returns the credential's entry, which is empty at first."""
+        key = hashlib.sha256(credential.encode()).digest()
         with self._lock:
-            entry = self._entries.get(key)
-            if entry is None:
-                return None
-            if entry.refusal is not None and time.monotonic() - entry.since > REFUSAL_SECONDS:
-                del self._entries[key]
-                return None
+            entry = self._entries.get(key) or self._entries.setdefault(key, Entry())
             self._entries.move_to_end(key)
-            return entry
+            if len(self._entries) > self._sessions_max:
+                self._entries.popitem(last=False)
+        return entry
 
-    def keep(self, key: bytes, jwt: str) -> None:
-        """Caches a session's newest JWT."""
+    def set(self, credential: str, verdict: str | LoginRequired | None) -> None:
+        """Records a JWT or a rejection, or with ``None``, forgets it."""
+        entry = self.find(credential)
         with self._lock:
-            self._put(key, CacheEntry(jwt))
+            entry.refused_at, entry.verdict = time.monotonic(), verdict
 
-    def renew(self, key: bytes, before: CacheEntry | None, jwt: str) -> None:
-        """Caches a renewed JWT, unless a concurrent change or logout has replaced the entry ``before``."""
+    def renew(self, entry: Entry, before: object, jwt: str) -> None:
+        """Records a renewed JWT, unless a concurrent change or logout has replaced the verdict ``before``."""
         with self._lock:
-            if self._entries.get(key) == before:
-                self._put(key, CacheEntry(jwt))
+            if entry.verdict == before:
+                entry.verdict = jwt
 
-    def refuse(self, key: bytes, refusal: Refusal) -> None:
-        """Caches a rejection."""
-        with self._lock:
-            self._put(key, CacheEntry(refusal=refusal, since=time.monotonic()))
 
-    def forget(self, key: bytes) -> None:
-        """Evicts an entry, so that the session's next request calls a node."""
-        with self._lock:
-            self._entries.pop(key, None)
-
-    def _put(self, key: bytes, entry: CacheEntry) -> None:
-        self._entries[key] = entry
-        self._entries.move_to_end(key)
-        if len(self._entries) > self._sessions_max:
-            self._entries.popitem(last=False)
+def parse_time(text: str) -> float:
+    """Converts a node's timestamp to Unix seconds."""
+    return datetime.fromisoformat(text).timestamp()

@@ -1,40 +1,33 @@
-"""Internal. Lets the package's logic call the nodes from either a thread or an event loop.
+"""Internal. Lets the package's logic call the nodes from a thread, from an event loop, or in the background.
 
 The logic is written once, as coroutines. Under asyncio, they await an :class:`~curfew.AsyncClient`. In a thread,
 :func:`run` drives the same coroutines, and each call blocks.
 """
 
 import asyncio
+import logging
+import threading
 import time
+from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import Future
-from typing import Any, Protocol
+from typing import Any
 
+from .. import _process
 from .._calls import Call
-from .._process import PerProcess
+from .._circuit_breaker import CircuitBreaker
+from .._request_scope import RequestScope, trace_headers
 from ..client import AsyncClient, Client
 from ..errors import Unavailable
-from ..settings import SettingsOptions
+
+type Steps[T] = Coroutine[Any, Any, T]
+
+THREADS_MAX = 8
+QUEUE_MAX = 10_000
+log = logging.getLogger("curfew")
 
 
-class Nodes(Protocol):
-    """Access to the cluster, either blocking or asynchronous."""
-
-    @property
-    def client(self) -> AsyncClient:
-        """The API client."""
-        ...
-
-    async def coalesce[T](self, key: bytes, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """Runs ``work``, or joins a concurrent call with the same key."""
-        ...
-
-    async def sleep(self, seconds: float) -> None:
-        """Pauses the request."""
-        ...
-
-
-def run[T](steps: Coroutine[Any, Any, T]) -> T:
+def run[T](steps: Steps[T]) -> T:
     """Runs a coroutine that only makes blocking calls and therefore never suspends."""
     try:
         steps.send(None)
@@ -44,29 +37,56 @@ def run[T](steps: Coroutine[Any, Any, T]) -> T:
     raise RuntimeError("this operation requires an event loop")
 
 
-class CallCoalescer:
-    """Coalesces concurrent calls for the same session across threads and event loops."""
+class Nodes:
+    """Cluster access for asyncio. Event loops may share it."""
 
-    def __init__(self, *, is_enabled: bool = True) -> None:
-        self._is_enabled = is_enabled
-        self._in_flight: PerProcess[dict[bytes, Future[Any]]] = PerProcess(dict)
+    def __init__(self, client: AsyncClient, breaker: _process.PerProcess[CircuitBreaker]) -> None:
+        self.client = client
+        self._breaker = breaker
+        self._tasks = set[asyncio.Task[None]]()
 
-    def join(self, key: bytes) -> tuple[Future[Any], bool]:
-        """Returns the shared future, and whether the caller must do the work."""
-        candidate: Future[Any] = Future()
-        candidate.set_running_or_notify_cancel()
-        future = self._in_flight.get().setdefault(key, candidate) if self._is_enabled else candidate
-        return future, future is candidate
+    def check[T](self, call: Steps[T]) -> Awaitable[T]:
+        """Makes a call whose failure shows an outage."""
+        return self._breaker.get().guard(call, self.sleep)
 
-    def complete(self, key: bytes, future: Future[Any], result: Any, error: BaseException | None) -> None:
-        """Delivers the result to all waiters."""
-        self._in_flight.get().pop(key, None)
-        if error is None:
-            future.set_result(result)
-        elif isinstance(error, Exception):
-            future.set_exception(error)
-        else:
-            future.set_exception(Unavailable("the request that was calling a node was canceled", code="cancelled"))
+    def write[T](self, call: Steps[T]) -> Awaitable[T]:
+        """Makes a call that fails early during a known outage."""
+        return self._breaker.get().guard_write(call, self.sleep)
+
+    async def sleep(self, seconds: float) -> None:
+        """Pauses the request."""
+        await asyncio.sleep(seconds)
+
+    async def coalesce[T](self, calls: dict[Any, Future[Any]], key: object, work: Callable[[], Awaitable[T]]) -> T:
+        """Runs ``work``, or joins the call with the same key in any thread or event loop."""
+        own = Future[T]()
+        own.set_running_or_notify_cancel()
+
+        async def publish() -> None:
+            try:
+                try:
+                    result = await work()
+                finally:
+                    del calls[key]
+                own.set_result(result)
+            except Exception as error:
+                own.set_exception(error)
+            except BaseException:
+                own.set_exception(Unavailable("the request that was calling a node was canceled", code="cancelled"))
+                raise
+
+        future: Future[T] = calls.setdefault(key, own)
+        await self._wait(future, publish() if future is own else None)
+        return future.result()
+
+    async def _wait(self, future: Future[Any], work: Steps[None] | None) -> None:
+        if work is None:
+            await asyncio.wrap_future(future)
+            return
+        # In a separate task, the work continues for the other requests if this one is canceled.
+        self._tasks.add(task := asyncio.create_task(work))
+        task.add_done_callback(self._tasks.discard)
+        await asyncio.shield(task)
 
 
 class _BlockingClient(AsyncClient):
@@ -79,65 +99,65 @@ class _BlockingClient(AsyncClient):
         return self._client._call(call)
 
 
-class BlockingNodes:
+class BlockingNodes(Nodes):
     """Cluster access for threads."""
 
-    def __init__(self, coalescer: CallCoalescer, options: SettingsOptions) -> None:
-        self._coalescer = coalescer
-        client = Client(**options)
-        self.client = _BlockingClient(client)
+    def __init__(self, client: Client, breaker: _process.PerProcess[CircuitBreaker]) -> None:
+        super().__init__(_BlockingClient(client), breaker)
         self.close = client.close
 
     async def sleep(self, seconds: float) -> None:
         """Blocks the thread."""
         time.sleep(seconds)  # noqa: ASYNC251
 
-    async def coalesce[T](self, key: bytes, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """See :meth:`Nodes.coalesce`."""
-        future, is_first = self._coalescer.join(key)
-        if is_first:
-            result = None
-            error = None
+    async def _wait(self, future: Future[Any], work: Steps[None] | None) -> None:
+        if work is not None:
+            await work
+
+
+class BackgroundCalls:
+    """Runs calls that no request waits for. It uses threads, because a request's event loop may end with the request.
+
+    Unlike those of a ``ThreadPoolExecutor``, the threads exit when they are idle and never delay a shutdown.
+    """
+
+    def __init__(self, nodes: BlockingNodes) -> None:
+        self._nodes = nodes
+        # A serverless platform would freeze the threads, and a test may remove its fake cluster before they run.
+        self._has_threads = not (_process.is_serverless() or _process.fake_cluster)
+        self._queue: deque[tuple[Callable[[Nodes], Steps[None]], dict[str, str]]] = deque(maxlen=QUEUE_MAX)
+        self._lock = threading.Lock()
+        self._thread_count = 0
+
+    async def submit(self, request_nodes: Nodes, call: Callable[[Nodes], Steps[None]]) -> None:
+        """Queues a call, or makes it right away if threads cannot be used."""
+        if not self._has_threads:
+            await call(request_nodes)
+            return
+        with self._lock:
+            self._queue.append((call, trace_headers()))
+            if self._thread_count < THREADS_MAX:
+                self._thread_count += start_renewals(self._drain)
+
+    def _drain(self) -> None:
+        while True:
+            with self._lock:
+                if not self._queue:
+                    self._thread_count -= 1
+                    return
+                call, headers = self._queue.popleft()
             try:
-                result = run(work())
-            except BaseException as raised:
-                error = raised
-                raise
-            finally:
-                self._coalescer.complete(key, future, result, error)
-        return future.result()  # type: ignore[no-any-return]
+                with RequestScope(headers.get, is_ordered=False):
+                    run(call(self._nodes))
+            except Exception:
+                log.exception("cannot renew a session in the background")
 
 
-class AsyncNodes:
-    """Cluster access for asyncio. Event loops may share it."""
-
-    def __init__(self, coalescer: CallCoalescer, options: SettingsOptions) -> None:
-        self._coalescer = coalescer
-        self._tasks = set[asyncio.Task[None]]()
-        self.client = AsyncClient(**options)
-
-    async def sleep(self, seconds: float) -> None:
-        """Suspends the task."""
-        await asyncio.sleep(seconds)
-
-    async def coalesce[T](self, key: bytes, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """See :meth:`Nodes.coalesce`."""
-        future, is_first = self._coalescer.join(key)
-        if is_first:
-            # Use a separate task, so that other requests still get the result if this one is canceled.
-            task = asyncio.create_task(self._run_and_publish(key, future, work))
-            self._tasks.add(task)
-            task.add_done_callback(self._tasks.discard)
-        return await asyncio.wrap_future(future)  # type: ignore[no-any-return]
-
-    async def _run_and_publish(self, key: bytes, future: Future[Any], work: Callable[[], Awaitable[Any]]) -> None:
-        result = None
-        error = None
-        try:
-            result = await work()
-        except BaseException as raised:
-            error = raised
-            if not isinstance(raised, Exception):
-                raise
-        finally:
-            self._coalescer.complete(key, future, result, error)
+def start_renewals(work: Callable[[], None]) -> bool:
+    """Returns whether the thread has started. If not, requests renew their own JWTs."""
+    try:
+        _process.start_thread("curfew-renewal", work)
+    except RuntimeError:
+        log.exception("cannot start a thread to renew sessions")
+        return False
+    return True

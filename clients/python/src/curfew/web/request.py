@@ -2,11 +2,12 @@
 
 import functools
 import re
-from collections.abc import Callable, Collection
-from dataclasses import dataclass, field
-from urllib.parse import unquote, urlsplit
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from typing import Any
+from urllib.parse import urlsplit
 
-from .._request_scope import RequestScope
+from .._request_scope import Header, RequestScope
 
 SAFE_METHODS = frozenset({"GET", "HEAD", "OPTIONS"})
 LOCAL_HOSTS = frozenset({"localhost", "127.0.0.1", "::1", "testserver", "testserver.local"})
@@ -15,10 +16,9 @@ WEBSOCKET = "WEBSOCKET"
 """The method of a WebSocket handshake. It counts as unsafe, because another site can open one."""
 HTTP_1_0 = frozenset({"1.0", "1"})
 """Granian reports HTTP/1.0 as ``1``."""
-_HTTPS = re.compile(r'proto="?https')
 
 
-@dataclass(frozen=True)
+@dataclass(repr=False)
 class WebRequest:
     """A request, after the framework has applied any trusted proxy headers."""
 
@@ -26,48 +26,44 @@ class WebRequest:
     scheme: str
     host: str
     path: str
-    """The path with the query string."""
+    """The decoded path, without the query string."""
     client: str | None
     """The IP address of the client."""
-    header: Callable[[str], str | None]
-    """Looks up a header by its lowercase name. Multiple ``cookie`` headers are joined."""
+    header: Header
+    """Multiple ``cookie`` headers are joined."""
     http_version: str = "1.1"
-    reset: Callable[[], None] | None = None
-    """Resets the connection, if the server allows it."""
-    can_abort: Callable[[], bool] | None = None
-    """Returns whether the client could detect an aborted download."""
-    _scope: RequestScope = field(default_factory=RequestScope, repr=False, compare=False)
-    is_development: bool = field(init=False)
-    """Whether this is plain HTTP on localhost, with no sign of a proxy."""
+    query: str = ""
+    connection: Mapping[str, Any] | None = None
+    """The ASGI scope or the WSGI environment, through which the connection can be reset."""
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "is_development", self._detect_development())
+        # A WebSocket's messages are not part of the handshake request.
+        self.scope = RequestScope(self.header, is_ordered=self.method != WEBSOCKET)
+        self.is_safe = self.method in SAFE_METHODS
+        self.has_local_host = _is_local(self.host)
+        """This is also true behind a proxy that doesn't forward ``Host``."""
+        self.is_development = self.has_local_host and self._detect_development()
+        """Whether this is plain HTTP on localhost, with no sign of a proxy."""
 
-    @property
-    def scope(self) -> RequestScope | None:
-        """``None`` for a WebSocket, whose messages are not part of the handshake request."""
-        return None if self.method == WEBSOCKET else self._scope
+    @classmethod
+    def from_environ(cls, environ: dict[str, Any], scheme: str, host: str, path: str) -> WebRequest:
+        """Describes a WSGI request, or Django's imitation of one."""
+        version = environ.get("SERVER_PROTOCOL", "").removeprefix("HTTP/")
+        method, client = environ.get("REQUEST_METHOD", "GET").upper(), environ.get("REMOTE_ADDR")
 
-    @property
-    def is_safe(self) -> bool:
-        """Whether HTTP defines the method as read-only."""
-        return self.method in SAFE_METHODS
+        def header(name: str) -> str | None:
+            return environ.get(_environ_key(name))
 
-    @property
-    def has_local_host(self) -> bool:
-        """Whether ``Host`` is local, which is also true behind a proxy that doesn't forward it."""
-        return _is_local(self.host)
+        return cls(method, scheme, host, path, client, header, version, environ.get("QUERY_STRING", ""), environ)
 
     def _detect_development(self) -> bool:
         header = self._lowercase_header
-        is_local_http = self.scheme in ("http", "ws") and self.has_local_host
-        if not is_local_http or "https" in header("x-forwarded-proto") or _HTTPS.search(header("forwarded")):
+        is_forwarded_https = "https" in header("x-forwarded-proto") or re.search('proto="?https', header("forwarded"))
+        if self.scheme not in ("http", "ws") or is_forwarded_https:
             return False
         if self.names_its_origin:
             return _is_local(header("origin").removeprefix("http://"))
-        hosts = [
-            host for name in ("x-forwarded-host", "x-forwarded-for", "x-real-ip") for host in header(name).split(",")
-        ]
+        hosts = ",".join(map(header, ("x-forwarded-host", "x-forwarded-for", "x-real-ip"))).split(",")
         if header("sec-fetch-site") == "same-origin":
             hosts.append(header("referer").removeprefix("http://"))
         return self.http_version not in HTTP_1_0 and all(_is_local(host.strip()) for host in hosts if host.strip())
@@ -86,19 +82,12 @@ class WebRequest:
     @property
     def is_from_script(self) -> bool:
         """Whether the page made this request in the background, rather than by navigating."""
-        return self._lowercase_header("sec-fetch-mode") not in ("", "navigate") or bool(
-            self._lowercase_header("x-requested-with")
-        )
+        return self._lowercase_header("sec-fetch-mode") not in ("", "navigate") or bool(self.header("x-requested-with"))
 
     @property
     def is_third_party_script(self) -> bool:
         """Whether a script on another site made this request."""
         return self.header("sec-fetch-site") == "cross-site" and self.header("sec-fetch-mode") == "cors"
-
-    @property
-    def bare_path(self) -> str:
-        """The path without the query string."""
-        return unquote(self.path.partition("?")[0])
 
     @property
     def wants_html(self) -> bool:
@@ -115,17 +104,16 @@ class WebRequest:
             return site not in ("same-origin", "none")
         return origin is not None and not _origin_matches_host(origin, self.host)
 
-    def gets_lax_cookie(self, trusted_origins: Collection[str]) -> bool:
+    def gets_lax_cookie(self, trusted_origins: Collection[str], *, allows_frames: bool) -> bool:
         """Whether a browser would have sent a ``Lax`` cookie with this safe request, or its origin is trusted."""
-        origin = self._lowercase_header("origin")
-        site = self._lowercase_header("sec-fetch-site")
+        header = self._lowercase_header
+        origin, site = header("origin"), header("sec-fetch-site")
         if origin in trusted_origins:
             return True
         if not site:
             return not origin or self.is_on_site_of(origin)
-        is_link = self._lowercase_header("sec-fetch-mode") == "navigate" and self._lowercase_header(
-            "sec-fetch-dest"
-        ) in ("document", "")
+        destinations = ("document", "", "iframe", "frame") if allows_frames else ("document", "")
+        is_link = header("sec-fetch-mode") == "navigate" and header("sec-fetch-dest") in destinations
         return site != "cross-site" or is_link
 
     def is_on_site_of(self, origin: str) -> bool:
@@ -135,6 +123,11 @@ class WebRequest:
 
     def _lowercase_header(self, name: str) -> str:
         return (self.header(name) or "").lower()
+
+
+@functools.cache
+def _environ_key(name: str) -> str:
+    return "CONTENT_TYPE" if name == "content-type" else f"HTTP_{name.upper().replace('-', '_')}"
 
 
 def _site(host: str) -> list[str]:

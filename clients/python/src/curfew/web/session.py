@@ -1,44 +1,37 @@
 """The session of a request: what a handler reads, and what it can do.
 
-Internal, except for :class:`AsyncSession`, :class:`LoginOptions`, and :class:`Limits`.
+Internal, except for :class:`AsyncSession`, :class:`Session`, :class:`LoginOptions`, and :class:`Limits`.
 """
 
-import asyncio
+import base64
 import contextlib
 import dataclasses
 import functools
 import re
-import time
-from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Mapping
+import warnings
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any, Literal, NoReturn, TypedDict, Unpack
 
-from .._calls import timeout_max
-from .._request_scope import RequestScope, within
-from ..errors import CurfewError, LoginRequired, RequestRefused, StepUpRequired, Unavailable
+from .._request_scope import within
+from ..errors import CurfewError, EndReason, LoginRequired, RequestRefused, StepUpRequired, Unavailable
 from ..settings import settings_error
-from ..types import AcrName, ChangeRequest, FactorRequest, SessionAnswer, StartRequest
-from ._browser_cookie import new_browser_id
-from .abort import end_response, grace_seconds
-from .app import Web, cross_site_error
-from .calls import TrackedCall
-from .cookie import is_session_token
-from .cookie_ends import cookie_max_age, lifetime_attributes
-from .data import AsyncSessionData, DataStore
-from .data._errors import report_large_claims
+from ..types import AcrName, ChangeRequest, DataChanges, FactorRequest, SessionAnswer, StartRequest
+from ..verified import peek_claims
+from ..verifier import decode_unverified
+from .app import Web
+from .cookie import DELIVERY_ATTRIBUTE, is_refresh_token, is_session_token, lifetime_attributes, new_browser_id
+from .data import AsyncSessionData, DataStore, SessionData, data_error, encode_value
 from .guard import Guard, reject_unknown
-from .identity import REPLACED, Identity, belongs_to_other_user
-from .memory import Refusal, key_of
-from .nodes import Nodes
-from .refresh_tokens import DELIVERY_ATTRIBUTE, RefreshTokens, read_refresh_token
-from .state import LoginState, SessionAttributes, StepUpNeeded
+from .identity import OUTDATED, REPLACED, is_over, token_error
+from .memory import Lifetime
+from .nodes import Nodes, Steps, run
+from .responses import StepUpNeeded, cross_site_error
+from .state import Anonymous, LoggedIn, LoginState, Provisional, Unchecked, blocking, login_required, tracked
+from .streams import Watch
 
 USER_AGENT_MAX = 512
 """The maximum number of ``User-Agent`` characters stored in a session."""
-POLL_SECONDS = 1.0
-"""How often an open connection checks for changed claims."""
-CONFIRM_SECONDS = 1.0
-"""How long after the end of the verifier's lease an open connection waits for a node to confirm its session."""
-_LIFETIME_OPTIONS = frozenset({"remember", "ttl_seconds", "idle_timeout_seconds", "rotation"})
+_LIFETIME_OPTIONS = frozenset({"remember", "ttl_seconds", "idle_timeout_seconds", "rotation", "actor"})
 """With any of these, a login's cookie doesn't get the framework's lifetime."""
 
 
@@ -65,6 +58,8 @@ class LoginOptions(TypedDict, total=False):
     """Names by which you can revoke or change the session later, such as ``["org:acme"]``."""
     ignore_overlap: bool
     """Allows the login even if its user or a tag was revoked during this request, such as by a service it called."""
+    data_changes: DataChanges
+    """Values that no request sees the login without, as JSON text: ``{"set": {"needs_code": "true"}}``."""
     audience: list[str]
     ttl_seconds: int
     idle_timeout_seconds: int
@@ -82,140 +77,203 @@ class Limits(TypedDict, total=False):
     max_age_seconds: int
 
 
-_LOGIN_OPTIONS = frozenset({*LoginOptions.__annotations__, *StartRequest.__annotations__})
+LOGIN_OPTIONS = frozenset({*LoginOptions.__annotations__, *StartRequest.__annotations__})
 
 
-class AsyncSession(SessionAttributes):
-    """A request's session, for asyncio. If a call is not awaited, the request fails with an error."""
+class SessionAttributes:
+    """A session's read-only attributes. Each is ``None`` if nobody is logged in."""
 
-    def __init__(self, web: Web, state: LoginState, nodes: Nodes) -> None:
-        super().__init__(state)
-        self.web = web
-        self._nodes = nodes
+    def __init__(self, web: Web, state: LoginState) -> None:
+        self.web, self.state = web, state
+
+    def __bool__(self) -> bool:
+        """Always true, so it cannot be used as a guard. Warns if nobody is logged in."""
+        if self.user_id is None:
+            warnings.warn("this session is truthy, but nobody is logged in; check its user_id", stacklevel=2)
+        return True
+
+    @property
+    def user_id(self) -> str | None:
+        """The user ID."""
+        return identity.session.user_id if (identity := self.state.read()) else None
+
+    @property
+    def session_id(self) -> str | None:
+        """The session ID."""
+        return identity.session.session_id if (identity := self.state.expose()) else None
+
+    @property
+    def claims(self) -> dict[str, Any] | None:
+        """All claims of the JWT."""
+        return identity.session.claims if (identity := self.state.expose()) else None
 
     @property
     def jwt(self) -> str | None:
         """The current JWT, for calls to other services."""
-        identity = self.state.read()
-        return self.web.identifier.current_jwt(identity) if identity else None
+        return self.web.identifier.current_jwt(identity) if (identity := self.state.expose()) else None
+
+    @property
+    def session_token(self) -> str | None:
+        """The session token, for clients that keep no cookies. It is a secret: do not log it."""
+        return identity.token if (identity := self.state.expose()) else None
+
+    @property
+    def refresh_token(self) -> str | None:
+        """In body mode, the refresh token that ``login``, ``refresh``, or ``add_factor`` has just issued.
+
+        It is ``None`` if the client must keep its current token, and always in cookie mode. Do not log it.
+        """
+        return self.state.cookies.refresh_token
+
+    @property
+    def actor(self) -> str | None:
+        """The staff member who is impersonating the user."""
+        act = (self.claims or {}).get("act")
+        return str(act["sub"]) if isinstance(act, dict) and "sub" in act else None
+
+    @property
+    def is_unavailable(self) -> bool:
+        """Whether ``user_id`` is ``None`` because no node could check the session. See the ``on_outage`` setting."""
+        return self.state.read() is None and isinstance(self.state.login, Unchecked)
+
+    @property
+    def end_reason(self) -> EndReason | None:
+        """Why the request's credential was rejected or its stream ended, for your log. Otherwise ``None``."""
+        error = self.state.end or self.state.refused
+        return None if error is None or error.code == "token_missing" else error.end_reason or EndReason(error.code)
+
+
+class AsyncSession(SessionAttributes, Watch):
+    """A request's session, for asyncio. If a call is not awaited, the request fails with an error."""
+
+    def __init__(self, web: Web, state: LoginState, nodes: Nodes) -> None:
+        self.web, self.state, self.nodes = web, state, nodes
 
     @property
     def data(self) -> AsyncSessionData:
         """The values stored with the session, such as a cart. They carry over at login and are deleted at logout."""
-        return AsyncSessionData(self.data_store)
+        return AsyncSessionData(self.data_store())
 
-    @functools.cached_property
     def data_store(self) -> DataStore:
-        """Internal."""
-        return DataStore(self.web, self.state, self._nodes)
+        """Internal. Returns the access to the stored text of the values."""
+        return DataStore(self.state, self.nodes)
 
-    @functools.cached_property
-    def _refresh_tokens(self) -> RefreshTokens:
-        return RefreshTokens(self.web.cookie, self.state)
-
-    @TrackedCall
+    @tracked
     async def login(self, user_id: str, **options: Unpack[LoginOptions]) -> None:
         """Creates a session and sets the cookie, revoking this browser's earlier session. Check the password first."""
         self.check_login(user_id, options)
-        fields, remember = self._login_fields(options)
-        previous_token = None if "actor" in fields else self._previous_token()
-        browser = self.web.browser_of(self.state)
-        replaced_id = None
-        has_only_jwt = self.user_id == user_id and self.actor is None and previous_token is None
+        state, cookies, identifier = self.state, self.state.cookies, self.web.identifier
+        fields = await self.login_fields(options, state.framework.login_defaults(user_id, options))
+        identity, presented = state.read(), [*cookies.revocable_refresh_tokens, *cookies.tokens]
+        candidates = (state.by_cookie and state.cookie_token, *presented, identity and identity.token)
+        previous = None if "actor" in fields else next((token for token in candidates if isinstance(token, str)), None)
+        replaced: list[Any] = [{"session_token": token} for token in presented if previous not in (None, token)]
+        has_only_jwt = self.user_id == user_id and self.actor is None and previous is None
         if has_only_jwt and fields.keys().isdisjoint({"actor", "data", "visitor_token"}):
-            replaced_id = self.session_id  # A node can't replace a session by its JWT.
-            fields |= await self.data_store.copy_for_login()
+            replaced.append({"session_id": self.session_id})  # A node can't replace a session by its JWT.
+            fields |= await self._copy_data()
         # A partitioned refresh cookie applies to one site, but the browser ID applies to all of them.
-        mode = options.get("rotation")
-        has_browser = mode is None or (mode == "cookie" and not self.state.request.is_third_party_script)
-        browser_id = browser.ensure() if has_browser and browser.is_expected else None
-        async with self.web.identifier.breaker.guard_write(self._nodes.sleep):
-            response = await self._start(user_id, fields, previous_token, browser_id)
-        if replaced_id is not None:
-            await self._nodes.client.revoke(session_id=replaced_id, reason=REPLACED)
-        if previous_token is not None:
-            for token in dict.fromkeys((previous_token, *self.state.tokens, *self._refresh_tokens.revocable)):
-                if token != previous_token:
-                    await self._nodes.client.revoke(session_token=token, reason=REPLACED)
-                self.web.identifier.memory.refuse(key_of(token), Refusal("session_revoked", is_replaced=True))
-            self._refresh_tokens.clear()
-        # These sessions would otherwise become usable again if `domain` were changed back.
-        while self.state.retired_tokens:
-            await self._nodes.client.revoke(session_token=self.state.retired_tokens.pop(), reason=REPLACED)
+        mode, remember = options.get("rotation"), fields["attributes"].get("cookie_lifetime") != "browser"
+        has_browser = mode is None or (mode == "cookie" and not state.request.is_third_party_script)
+        browser_id = cookies.ensure_browser_id() if has_browser and cookies.expects_browser_id else None
+        response = await self.start(user_id, fields, previous, browser_id)
+        # The retired sessions would otherwise become usable again if `domain` were changed back.
+        for selection in (*replaced, *({"session_token": token} for token in cookies.retired_tokens)):
+            await self.nodes.client.revoke(**selection, reason=REPLACED)
+        if previous is not None:
+            for token in (previous, *presented):
+                identifier.memory.set(token, token_error("session_revoked", is_replaced=True))
+            cookies.clear_refresh_tokens()
         if browser_id is not None:
-            browser.match_login(remember=remember)
-        self.state.login_changes += 1
-        self.state.follows_framework = _LIFETIME_OPTIONS.isdisjoint(options)
-        self.state.provisional_token = None
+            cookies.match_login(remember=remember)
+        state.login_changes += 1
+        state.bearer, state.end, cookies.retired_tokens = None if state.refused else state.bearer, None, []
         if "refresh_token" in response:
-            if self.state.tokens:
-                self.web.delete_cookie(self.state)
-            self._refresh_tokens.deliver(response["refresh_token"], response["session"])
-            self._set_rotating_identity(self.web.identifier.fresh(None, response))
+            if cookies.tokens:
+                cookies.delete_session()
+            cookies.deliver_refresh_token(response["refresh_token"], response["session"])
+            state.login = identifier.fresh(None, response)
         else:
-            if fields.get("provisional"):
-                self.state.identity, self.state.provisional_token = None, response["session_token"]
-            else:
-                self.state.identity = self.web.identifier.fresh(response["session_token"], response)
-            self.state.by_cookie = True
-            self.state.end = None
-            self._set_cookie(response)
-        self.state.on_login()
+            self._enter_session(user_id, options, fields, response)
+        state.framework.on_login(has_own_lifetime=not _LIFETIME_OPTIONS.isdisjoint(options))
+
+    def _enter_session(self, user_id: str, options: Mapping[str, Any], fields: Any, response: SessionAnswer) -> None:
+        state, token, is_guessed = self.state, response["session_token"], fields.get("provisional")
+        state.login = Provisional(token, user_id) if is_guessed else self.web.identifier.fresh(token, response)
+        self.set_cookie(token, response)
+
+        async def repeat(nodes: Nodes, changes: Any) -> None:
+            again = {name: value for name, value in fields.items() if name != "data"} | {"data_changes": changes}
+            started = await AsyncSession(self.web, state, nodes).start(user_id, again, token, fields.get("browser_id"))
+            self._enter_session(user_id, options, fields, started)
+
+        is_repeatable = options.keys().isdisjoint({"actor", "ignore_overlap", "session_token", "visitor_token"})
+        state.repeat_login = (state.request.scope.write_count, repeat) if is_repeatable else None
 
     def check_login(self, user_id: str, options: Mapping[str, Any]) -> None:
         """Internal. Raises unless the arguments are valid and this request may log in."""
         if not isinstance(user_id, str) or not user_id:
             raise TypeError("the user ID must be a non-empty string; pass str(user.id)")
-        reject_unknown("login", options, _LOGIN_OPTIONS)
+        reject_unknown("login", options, LOGIN_OPTIONS)
         self.web.refuse_cross_site(self.state.request)
         self._require_unsent_headers()
         self.state.require_checked_credentials()
 
-    async def start(self, user_id: str, options: Any, previous_token: str | None) -> SessionAnswer:
-        """Internal. Creates a session for a framework that sets its own cookie."""
-        reject_unknown("login", options, _LOGIN_OPTIONS - {"remember", "rotation"})
-        async with self.web.identifier.breaker.guard_write(self._nodes.sleep):
-            return await self._start(user_id, self._login_fields(options)[0], previous_token, None)
+    async def login_fields(self, options: Mapping[str, Any], defaults: dict[str, Any]) -> dict[str, Any]:
+        """Internal. Returns a login's request. Of the middleware's and the framework's limits, the lower applies."""
+        request, web = self.state.request, self.web
+        defaults |= {name: min(seconds, defaults.get(name, seconds)) for name, seconds in web.limits.items()}
+        fields = {"remember": web.cookie.remember is not False, **defaults, **options}
+        if (defaults.keys() & {"ttl_seconds", "idle_timeout_seconds"}) - options.keys():
+            fields.setdefault("cap_lifetimes", True)
+        remember, seconds = fields.pop("remember"), fields.pop("cookie_seconds", None)
+        lifetime = lifetime_attributes(remember, seconds if _LIFETIME_OPTIONS.isdisjoint(options) else None)
+        if "actor" in options:
+            staff = self.state.logged_in()
+            fields["actor"] = {**options["actor"], "session_token": staff.token}
+            if "remember" not in options:  # A derived session's cookie must not outlast the one that it replaces.
+                attributes = (await web.identifier.read_latest(self.nodes, staff))["session"]["attributes"]
+                lifetime = {name: value for name, value in attributes.items() if name == "cookie_lifetime"}
+        device = {"user_agent": (request.header("user-agent") or "")[:USER_AGENT_MAX], "ip_address": request.client}
+        fields["attributes"] = {name: value for name, value in device.items() if value}
+        fields["attributes"] |= {**(options.get("attributes") or {}), **lifetime}
+        fields["audience"] = options.get("audience") or [web.audience]
+        if "factors" in options:
+            fields["factors"] = [{"method": each} if isinstance(each, str) else each for each in options["factors"]]
+        if (mode := fields.pop("rotation", None)) is not None:
+            if mode not in ("cookie", "body"):
+                raise ValueError('rotation must be "cookie" or "body"')
+            fields["rotation"], fields["attributes"][DELIVERY_ATTRIBUTE] = True, mode
+        return fields
 
-    async def end_devices(self, selection: dict[str, Any], token: str) -> Any:
-        """Internal. Logs out the devices that the user has selected on the devices page."""
-        end = functools.partial(self.request_as_user, "POST", "/v1/devices/end", bearer=token)
-        if "others" in selection:
-            return await self._log_out_others(lambda: end({**selection, "replace_token": True}))
-        result = await end(selection)
-        if selection.get("session_id") == self.session_id:
-            await self.logout()
-        return result
-
-    def _previous_token(self) -> str | None:
-        identity = self.state.read()
-        bearer = self.state.bearer
-        if identity is not None and self.state.by_cookie:
-            return identity.token
-        cookies = (self.state.provisional_token, *self._refresh_tokens.revocable, *self.state.tokens)
-        return next(filter(None, cookies), bearer if bearer and is_session_token(bearer) else None)
-
-    async def _start(
-        self, user_id: str, fields: Any, previous_token: str | None, browser_id: str | None
-    ) -> SessionAnswer:
-        """Creates a session that replaces the earlier one, which stays active if the node rejects the request."""
-        if previous_token is not None:
-            fields["replaces_token"] = previous_token
+    async def start(self, user_id: str, fields: Any, previous: str | None, browser_id: str | None) -> SessionAnswer:
+        """Internal. Creates a session that replaces the earlier one, which stays active if the node rejects it."""
+        if previous is not None:
+            fields["replaces_token"] = previous
         if browser_id is not None:
             fields["browser_id"] = browser_id
-        elif previous_token is not None and "data" not in fields:
+        elif previous is not None and "data" not in fields:
             fields["inherit_data"] = True
-        scope = None if fields.pop("ignore_overlap", False) else self.state.request.scope
+        scope = self.state.request.scope
         try:
-            with report_large_claims(fields), within(scope):
-                return await self._nodes.client.start(user_id, **fields)
+            with within(scope.restarted(is_ordered=False) if fields.pop("ignore_overlap", False) else scope):
+                return await self.nodes.write(self.nodes.client.start(user_id, **fields))
         except RequestRefused as error:
             if match := re.match(r'audience: .* have the audience "(.+)"', str(error)):
                 problem = f"sessions of this API key have the audience {match[1]}, and no other"
                 raise settings_error(f"{problem}; set CURFEW_AUDIENCE to {match[1]}") from None
-            raise
+            raise _name_large_field(error, fields) from None
 
-    @TrackedCall
+    async def _copy_data(self) -> dict[str, str]:
+        """Returns the login field for data that a node can't find, because the request has only a JWT."""
+        try:
+            return {"data": base64.b64encode(encode_value(await self.data_store().read()).encode()).decode()}
+        except CurfewError as error:
+            if isinstance(error, Unavailable):
+                raise
+            return {}  # A login requires neither a valid earlier session nor readable data.
+
+    @tracked
     async def refresh(self, token: str | None = None) -> None:
         """Exchanges a refresh token for a new :attr:`jwt`.
 
@@ -224,143 +282,136 @@ class AsyncSession(SessionAttributes):
         # A refresh changes state even if the application serves it on a GET route.
         self.web.refuse_cross_site(dataclasses.replace(self.state.request, method="POST"), is_login=False)
         self._require_unsent_headers()
-        if token is None:
-            identity = await self._refresh_from_cookie()
-        else:
-            identity, response = await self.web.identifier.refresh(self._nodes, read_refresh_token(token))
-            self.state.refresh_token = response.get("refresh_token")
-        self._set_rotating_identity(identity)
-
-    async def _refresh_from_cookie(self) -> Identity:
-        """Never deletes a rejected cookie, because the browser may have received a newer one in the meantime."""
-        rejection = LoginRequired("the request has no refresh token; log in first", code="token_missing", status=401)
-        for token, name in self._refresh_tokens.found.items():
+        cookies, rejection = self.state.cookies, login_required("the request has no refresh token; log in first")
+        for each, name in (cookies.refresh_tokens if token is None else {_check_refresh_token(token): ""}).items():
             try:
-                identity, response = await self.web.identifier.refresh(self._nodes, token)
-            except LoginRequired as error:
+                self.state.login, response = await self.web.identifier.refresh(self.nodes, each)
+            except LoginRequired as error:  # The cookie stays, because the browser may have received a newer one.
                 rejection = error
                 continue
-            if "refresh_token" in response:
-                # Keep the cookie's name, because a leftover token would later look like a stolen copy.
-                self._refresh_tokens.set_cookie(name, response["refresh_token"], response["session"])
-            return identity
+            self.state.end, cookies.has_issued_tokens = None, True
+            if token is not None:
+                cookies.refresh_token = response.get("refresh_token")
+            elif "refresh_token" in response:  # Under another name, the old token would later look like a stolen copy.
+                cookies.set_refresh(name, response["refresh_token"], response["session"])
+            return
         raise rejection
 
-    def _set_rotating_identity(self, identity: Identity) -> None:
-        state = self.state
-        state.identity, state.provisional_token = identity, None
-        state.by_cookie = False
-        state.end = None
-        state.has_issued_tokens = True
-
-    @TrackedCall
+    @tracked
     async def logout(self, *, refresh_token: str | None = None) -> None:
         """Revokes every session that the request presents, and deletes the cookies.
 
         If the request has a JWT, a different user's refresh cookie is left alone.
         In body mode, pass the client's ``refresh_token``.
         """
-        await self.end_login(None if refresh_token is None else read_refresh_token(refresh_token))
-        self.state.on_logout()
+        await self.end_login(None if refresh_token is None else _check_refresh_token(refresh_token))
+        self.state.framework.on_logout()
 
     async def end_login(self, refresh_token: str | None = None, revocation: Any = None) -> None:
         """Internal. Applies ``revocation``, if given, and then revokes the request's sessions."""
-        state, browser = self.state, self.web.browser_of(self.state)
+        state, cookies, bearer = self.state, self.state.cookies, self.state.bearer
         state.require_checked_credentials()
-        identity = state.read()
-        refresh_cookies = self._refresh_tokens.revocable
-        cookies = [*filter(None, [state.provisional_token]), *state.tokens, *state.retired_tokens, *refresh_cookies]
-        bearers = [refresh_token, state.bearer, state.rejected_bearer]
-        is_cross_site = self.web.is_forged(state.request, is_login=False) or not browser.is_usable
+        identity, refresh_cookies = state.read(), cookies.revocable_refresh_tokens
+        presented = [*filter(None, [state.cookie_token]), *cookies.tokens, *cookies.retired_tokens, *refresh_cookies]
+        is_cross_site = self.web.is_forgeable(state.request) or not cookies.may_use_browser_id
         # A client that sends only a bearer credential orders its logins itself.
-        is_for_browser = any(cookies) or not (any(bearers) or state.presented_jwt)
-        if is_cross_site and is_for_browser and (any(cookies) or browser.found):
+        is_for_browser = bool(presented) or not (refresh_token or bearer)
+        if is_cross_site and is_for_browser and (presented or cookies.browser_ids):
             raise cross_site_error()
-        jwt = state.presented_jwt
-        kept = [token for token in refresh_cookies if jwt and await belongs_to_other_user(self._nodes, token, jwt)]
+        jwt = None if bearer is None or is_session_token(bearer) else bearer
+        kept = [token for token in refresh_cookies if jwt and await self._belongs_to_other_user(token, jwt)]
         is_for_browser = is_for_browser and not is_cross_site and not kept
-        # Even with an unused ID, a node finds the browser's other sessions through the presented one.
-        browser_id = (browser.id or (new_browser_id() if any(cookies) else None)) if is_for_browser else None
-        if revocation is not None:
-            await self._nodes.client.revoke(**revocation)
+        skipped = (None, jwt, identity and identity.token, *kept)
+        tokens: Any = [token for token in dict.fromkeys((*presented, refresh_token, bearer)) if token not in skipped]
         selections: list[Any] = [{"session_id": identity.session.session_id}] if identity else []
-        skipped = (jwt, identity and identity.token, *kept)
-        tokens = [token for token in dict.fromkeys((*cookies, *bearers)) if token and token not in skipped]
         selections += [{"session_token": token} for token in tokens]
-        await self._revoke(selections, browser_id)
+        if is_for_browser and (cookies.browser_id or presented):
+            # Even with an unused ID, a node finds the browser's other sessions through the presented one.
+            selections[:1] = [{**next(iter(selections), {}), "browser_id": cookies.browser_id or new_browser_id()}]
+        for selection in (*filter(None, [revocation]), *selections):
+            await self.nodes.client.revoke(**{"reason": "logout", **selection})
         for token in tokens:
-            self.web.identifier.memory.forget(key_of(token))
-        if jwt is not None and jwt == state.bearer and (identity is None or identity.jwt != jwt):
+            self.web.identifier.memory.set(token, None)
+        rejection = state.refused
+        if jwt and (rejection.code in OUTDATED if rejection else decode_unverified(jwt).session_id != self.session_id):
             await self._revoke_by_jwt(jwt)
-        # The logout now depends on the JWT alone, and an invalid one revokes nothing.
-        rejection = state.refused if kept and state.bearer is None else None
-        if rejection is not None and rejection.code not in ("session_revoked", "session_expired"):
-            raise rejection
-        state.retired_tokens, state.rejected_bearer = [], None
-        self._refresh_tokens.clear(kept)
+        elif kept and rejection and rejection.code not in ("session_revoked", "session_expired"):
+            raise rejection  # The logout now depends on the JWT alone, and an invalid one revokes nothing.
+        cookies.retired_tokens = []
+        cookies.clear_refresh_tokens(kept)
         state.login_changes += 1
         self.forget()
-        if is_for_browser and browser.is_expected:
-            browser.set(new_browser_id())
+        if is_for_browser and cookies.expects_browser_id:
+            cookies.set_browser_id(new_browser_id())
 
-    async def _revoke(self, selections: list[Any], browser_id: str | None) -> None:
-        if browser_id is not None:
-            first, *selections = selections or [{}]
-            await self._nodes.client.revoke(**first, browser_id=browser_id, reason="logout")
-        for selection in selections:
-            await self._nodes.client.revoke(**selection, reason="logout")
+    async def _belongs_to_other_user(self, token: str, jwt: str) -> bool:
+        """Whether the refresh token has an active session whose user isn't the one that the unverified JWT names."""
+        with contextlib.suppress(LoginRequired):
+            try:
+                session = await self.nodes.client.request("POST", "/v1/sessions/explain", {"session_token": token})
+            except CurfewError as error:
+                if error.status != 404 and error.code != "insufficient_scope":
+                    raise
+                # The node may lag, or the API key may lack `sessions:read`. Discarding the token's successor is safe.
+                session = (await self.nodes.client.refresh(token))["session"]
+            return bool(session["status"] == "active" and session["user_id"] != decode_unverified(jwt).user_id)
+        return False
 
     async def _revoke_by_jwt(self, jwt: str) -> None:
         try:
-            await self._nodes.client.revoke(session_jwt=jwt, reason="logout")
+            await self.nodes.client.revoke(session_jwt=jwt, reason="logout")
         except RequestRefused as error:
-            if error.status != 400:
-                raise
-            raise LoginRequired("the JWT is not valid; log in again", code="token_invalid", status=401) from None
+            invalid = login_required("the JWT is not valid; log in again", "token_invalid")
+            raise invalid if error.status == 400 else error from None
 
-    @TrackedCall
+    def forget(self, *, is_stale: bool = False) -> None:
+        """Internal. Treats the session as ended, and deletes the cookie."""
+        state, identifier = self.state, self.web.identifier
+        if (identity := state.read()) is not None:
+            identifier.record_rejection(identity.jwt, "session_revoked")
+        if state.login.token is not None:
+            identifier.memory.set(state.login.token, token_error("session_revoked", is_replaced=False))
+        if state.cookie_token or state.cookies.tokens:
+            state.cookies.delete_session(is_stale=is_stale)
+        state.login, state.bearer, state.lifetime = Anonymous(), None, None
+
+    @tracked
     async def logout_everywhere(self, *, keep_this: bool = False, confirm: Literal["everywhere"] | None = None) -> None:
         """Revokes all of the user's sessions, or all others with ``keep_this``. An impersonator gets 403.
 
         The kept session gets a new token, as after :meth:`add_factor`, so copies of its cookie stop working.
         """
-        if self.state.provisional_token is not None:  # This user may not have entered a password yet.
+        if isinstance(self.state.login, Provisional):  # This user may not have entered a password yet.
             if not keep_this:
                 await self.logout()
             raise settings_error("a guessed user cannot log out other devices; name the session's key in user_key")
         identity = self.state.logged_in()
         if self.actor is not None:
-            raise RequestRefused(
-                "an impersonation session cannot log out the user's devices", code="insufficient_scope", status=403
-            )
+            message = "an impersonation session cannot log out the user's devices"
+            raise RequestRefused(message, code="insufficient_scope", status=403)
         revocation: Any = {"user_id": identity.session.user_id, "reason": "logout everywhere", "confirm": confirm}
         if keep_this:
             revocation |= {"except_session_id": identity.session.session_id, "replace_token": True}
-            await self._log_out_others(lambda: self._nodes.client.revoke(**revocation))
+            await self.log_out_others(lambda: self.nodes.client.revoke(**revocation))
         else:
-            await self.web.identifier.confirm(self._nodes, identity)
+            await self.web.identifier.confirm(self.nodes, identity)
             await self.end_login(revocation=revocation)
-            self.state.on_logout()
+            self.state.framework.on_logout()
 
-    async def _log_out_others(self, revoke: Callable[[], Awaitable[Any]]) -> Any:
-        """Runs a revocation that replaces this session's token, and returns its result without the token."""
+    async def log_out_others(self, revoke: Callable[[], Awaitable[Any]]) -> Any:
+        """Internal. Runs a revocation that replaces this session's token, and returns its result without the token."""
         self._require_unsent_headers()
-        identity = self.state.logged_in()
         # The check covers all earlier operations, so only a later one can supersede the revocation.
-        scope = (self.state.request.scope or RequestScope()).restarted()
-        session = (await self.web.identifier.read_latest(self._nodes, identity))["session"]
-        try:
-            with within(scope):
-                result = await revoke()
-        except RequestRefused as error:
-            await self._raise_if_ended(identity, error)
-            raise
+        identity, scope = self.state.logged_in(), self.state.request.scope.restarted()
+        session = (await self.web.identifier.read_latest(self.nodes, identity))["session"]
+        with within(scope):
+            result = await self._write(identity, revoke())
         await self._adopt(identity, {**result, "session": session}, needs_jwt=False)
         return {name: value for name, value in result.items() if name not in ("session_token", "refresh_token")}
 
     def require(
-        self, *, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn
-    ) -> Coroutine[Any, Any, None]:
+        self, /, *, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn
+    ) -> Steps[None]:
         """Requires a login that is strong (``aal2``) or recent enough.
 
         Raises:
@@ -368,43 +419,35 @@ class AsyncSession(SessionAttributes):
         """
         return self.check(Guard.of(acr, max_age_seconds, unknown))
 
-    @TrackedCall
+    @tracked
     async def check(self, guard: Guard) -> None:
         """Internal. Raises unless the user passes the guard."""
         identity = self.state.logged_in()
         if self.state.end is not None:
             raise self.state.end
-        if guard.is_met_by(identity.session.claims, self.web.request_verifier.now):
+        if guard.is_met_by(peek_claims(identity.session), self.web.request_verifier.now):
             return
-        acr, max_age_seconds = guard
-        if identity.token is None:
-            raise StepUpNeeded(acr, max_age_seconds, identity.session.claims)
-        try:  # The session may have a newer factor than its JWT.
-            response = await self._nodes.client.authenticate(
-                session_token=identity.token, required_acr=acr, max_factor_age_seconds=max_age_seconds
-            )
-        except StepUpRequired:
-            raise StepUpNeeded(acr, max_age_seconds, identity.session.claims) from None
-        self.state.identity = self.web.identifier.fresh(identity.token, response)
+        if (token := identity.token) is not None:
+            with contextlib.suppress(StepUpRequired):  # The session may have a newer factor than its JWT.
+                await self._reload(token, required_acr=guard.acr, max_factor_age_seconds=guard.max_age_seconds)
+                return
+        raise StepUpNeeded(*guard, identity.session.claims)
 
-    @TrackedCall
+    @tracked
     async def extend(self, seconds: int) -> None:
         """Extends the session and its cookie to this many seconds from now, unless they already last longer."""
-        token = self.state.logged_in().token
-        if token is None:
-            raise LoginRequired("send the session token instead of a JWT", code="token_missing", status=401)
+        token = self.require_token()
         self._require_unsent_headers()
-        response = await self._nodes.client.authenticate(session_token=token, extend_seconds=seconds)
-        self.state.identity = self.web.identifier.fresh(token, response)
+        response = await self._reload(token, extend_seconds=seconds)
         if self.state.by_cookie:
-            self._set_cookie({**response, "session_token": token})
+            self.set_cookie(token, response)
 
-    @TrackedCall
+    @tracked
     async def add_factor(self, method: str) -> None:
         """Records a factor that you have just verified, such as ``otp``. The session's token is replaced."""
         await self.change(add_factor={"method": method})
 
-    @TrackedCall
+    @tracked
     async def change(self, **changes: Unpack[ChangeRequest]) -> None:
         """Merges changes into ``claims`` or ``attributes``, or replaces ``tags``. To remove a key, set it to ``None``.
 
@@ -413,265 +456,124 @@ class AsyncSession(SessionAttributes):
         reject_unknown("change", changes, ChangeRequest.__annotations__)
         identity = self.state.logged_in()
         alters_jwt = not changes.keys().isdisjoint({"claims", "tags", "idle_timeout_seconds", "max_age_seconds"})
-        if identity.token is None and alters_jwt and not changes.get("add_factor"):
-            changes["replaces_jwt"] = identity.jwt
         if changes.get("add_factor"):
             self._require_unsent_headers()
-        await self.web.identifier.confirm(self._nodes, identity)
-        try:
-            with report_large_claims(changes):
-                response = await self._nodes.client.change(identity.session.session_id, **changes)
-        except RequestRefused as error:
-            await self._raise_if_ended(identity, error)
-            raise
-        await self._adopt(identity, response, needs_jwt=alters_jwt)
+        elif identity.token is None and alters_jwt:
+            changes["replaces_jwt"] = identity.jwt
+        await self.web.identifier.confirm(self.nodes, identity)
+        call = self.nodes.client.change(identity.session.session_id, **changes)
+        await self._adopt(identity, await self._write(identity, call, changes), needs_jwt=alters_jwt)
 
-    @TrackedCall
+    @tracked
     async def switch_to(self, *, tags: list[str], claims: Mapping[str, Any], **limits: Unpack[Limits]) -> None:
         """Replaces all of the session's tags and claims, as when the user switches organizations."""
         reject_unknown("switch_to", limits, Limits.__annotations__)
         await self.change(tags=tags, claims=dict(claims), replace_claims=True, **limits)
 
-    async def _raise_if_ended(self, identity: Identity, error: RequestRefused) -> None:
+    async def _write(self, identity: LoggedIn, call: Awaitable[Any], fields: Any = ()) -> Any:
         """A write to an ended session fails with 409. Checking the credential again yields the usual 401."""
-        if error.code != "session_ended":
-            return
         try:
-            await self.web.identifier.read_latest(self._nodes, identity)
+            return await call
+        except RequestRefused as error:
+            refusal = _name_large_field(error, fields)
+        try:
+            if refusal.code == "session_ended":
+                await self.web.identifier.read_latest(self.nodes, identity)
         except LoginRequired as rejection:
-            state = self.state
-            state.refused = rejection
-            if state.by_cookie and Refusal(rejection.code, rejection.is_replaced).is_over:
-                self.web.delete_cookie(state)
-                state.is_deleting_stale_cookie, state.entered_at = True, time.monotonic()
+            if self.state.by_cookie and is_over(rejection):
+                self.state.cookies.delete_session(is_stale=True)
+            self.state.end = rejection
             raise
+        raise refusal
 
-    async def _adopt(self, identity: Identity, response: Any, *, needs_jwt: bool) -> None:
-        """Switches to the credentials in the response to a write."""
+    async def _adopt(self, identity: LoggedIn, response: Any, *, needs_jwt: bool) -> None:
+        """Switches to the credentials in the response to a write, and fetches a JWT that reflects it.
+
+        The old credential may now be invalid, so the client gets the new one even if no node can issue a JWT.
+        """
+        state, identifier, token = self.state, self.web.identifier, identity.token
         if "refresh_token" in response:
-            await self._adopt_refresh_token(response)
+            state.cookies.deliver_refresh_token(response["refresh_token"], response["session"])
+            with contextlib.suppress(Unavailable):
+                state.login, response = await identifier.refresh(self.nodes, response["refresh_token"])
+                if "refresh_token" in response:
+                    state.cookies.deliver_refresh_token(response["refresh_token"], response["session"])
             return
         if "session_jwt" in response:
-            self.state.identity = self.web.identifier.fresh(None, response)
+            state.login = identifier.fresh(None, response)
             return
-        if "session_token" in response and identity.token is not None:
-            self.web.identifier.memory.forget(key_of(identity.token))
-            self.state.identity = dataclasses.replace(identity, token=response["session_token"])
-            if self.state.by_cookie:
-                self._set_cookie(response)
-        await self._reload_jwt(response.get("session_token") or identity.token, is_required=needs_jwt)
-
-    async def _adopt_refresh_token(self, changed: SessionAnswer) -> None:
-        """The old refresh token is now invalid, so the client must get the new one even if no node can issue a JWT."""
-        self._refresh_tokens.deliver(changed["refresh_token"], changed["session"])
-        with contextlib.suppress(Unavailable):
-            identity, response = await self.web.identifier.refresh(self._nodes, changed["refresh_token"])
-            if "refresh_token" in response:
-                self._refresh_tokens.deliver(response["refresh_token"], response["session"])
-            self._set_rotating_identity(identity)
-
-    async def ended(self) -> None:
-        """Waits until the session ends or can't be confirmed, keeping its JWT and claims up to date in the meantime."""
-        while self.state.has_login and self.state.end is None:
-            if (identity := self.state.identity) is None:
-                await asyncio.sleep(POLL_SECONDS)
-            elif await self._wait_for_revocation(identity) and self.state.identity is identity:
-                self.state.end = LoginRequired(
-                    "the session has ended; log in again", code="session_revoked", status=401
-                )
-            async with self._check_lock:
-                await self.confirm_active()
-
-    @functools.cached_property
-    def _check_lock(self) -> asyncio.Lock:
-        return asyncio.Lock()
-
-    async def wait_for_check(self) -> None:
-        """Internal. Holds back a connection's next message while :meth:`ended` is waiting for a node."""
-        if self.state.has_begun and self._check_lock.locked():
-            async with self._check_lock:
-                pass
-
-    async def until_ended[T](self, parts: AsyncIterable[T]) -> AsyncIterator[T]:
-        """Internal. Yields chunks until the session ends, then closes an event stream or aborts a download."""
-        session_end = asyncio.ensure_future(self.wait_until_abort())
-        iterator = aiter(parts)
-        chunk = asyncio.ensure_future(_next_chunk(iterator))
-        try:
-            while True:
-                await asyncio.wait({chunk, session_end}, return_when=asyncio.FIRST_COMPLETED)
-                await self.wait_for_check()
-                if session_end.done():
-                    session_end.result()
-                    end_response(self.state)
-                    return
-                if not chunk.result():
-                    return
-                yield chunk.result()[0]
-                chunk = asyncio.ensure_future(_next_chunk(iterator))
-        finally:
-            chunk.cancel()
-            session_end.cancel()
-
-    async def wait_until_abort(self) -> None:
-        """Internal. Waits until the session ends, plus a grace period for downloads."""
-        await self.ended()
-        if seconds := grace_seconds(self.state):
-            await asyncio.sleep(seconds)
-
-    async def confirm_active(self) -> bool:
-        """Internal. Whether the verifier or a node confirms that the session is active."""
-        state, identity = self.state, self.state.identity
-        if state.end is not None:
-            return False
-        previous = timeout_max.set(self.web.request_verifier.lease_seconds() + CONFIRM_SECONDS)
-        try:
-            if identity is not None:
-                renewed = await self.web.identifier.revalidate(self._nodes, identity)
-                if state.identity is identity and renewed.jwt != identity.jwt:
-                    state.identity = renewed
-            elif state.provisional_token is not None:
-                await self.web.identifier.check_provisional(self._nodes, state.provisional_token)
-        except CurfewError as error:
-            if state.identity is identity:
-                state.end = error
-        finally:
-            timeout_max.reset(previous)
-        return state.has_login and state.end is None
-
-    async def _wait_for_revocation(self, identity: Identity) -> bool:
-        """Waits for up to ``POLL_SECONDS`` or until the lease ends, and returns whether the session was revoked."""
-        loop = asyncio.get_running_loop()
-        wakeup = asyncio.Event()
-        codes: list[str] = []
-
-        def on_revocation(code: str) -> None:
-            if code == "session_revoked":
-                codes.append(code)
-                with contextlib.suppress(RuntimeError):  # The event loop is closed.
-                    loop.call_soon_threadsafe(wakeup.set)
-
-        unwatch = self.web.request_verifier.watch(identity.session, on_revocation)
-        lease_seconds = self.web.request_verifier.lease_seconds()
-        timer = loop.call_later(min(POLL_SECONDS, lease_seconds or POLL_SECONDS), wakeup.set)
-        try:
-            await wakeup.wait()
-        finally:
-            timer.cancel()
-            unwatch()
-        return bool(codes)
-
-    async def _reload_jwt(self, token: str | None, *, is_required: bool) -> None:
-        """Fetches a JWT that reflects the change. Unless it is required, an outage leaves that to the next request."""
         if token is not None:
-            self.web.identifier.memory.forget(key_of(token))
-            with contextlib.suppress(*(() if is_required else (Unavailable,))):
-                response = await self._nodes.client.authenticate(session_token=token)
-                self.state.identity = self.web.identifier.fresh(token, response)
+            identifier.memory.set(token, None)
+            if "session_token" in response:
+                if state.by_cookie:
+                    self.set_cookie(response["session_token"], response)
+                state.login = LoggedIn(identity.session, identity.jwt, response["session_token"])
+        if token := response.get("session_token", token):
+            with contextlib.suppress(*(() if needs_jwt else (Unavailable,))):
+                await self._reload(token)
 
-    @property
-    def cookie_token(self) -> str | None:
-        """Internal. The token of the login in the session cookie."""
+    async def _reload(self, token: str, **fields: Any) -> SessionAnswer:
+        response = await self.nodes.client.authenticate(session_token=token, **fields)
+        self.state.login = self.web.identifier.fresh(token, response)
+        return response
+
+    def require_token(self) -> str:
+        """Internal. Returns the user's session token."""
+        if (token := self.state.logged_in().token) is None:
+            raise login_required("send the session token instead of a JWT")
+        return token
+
+    def set_cookie(self, token: str, response: SessionAnswer) -> None:
+        """Internal. Stores the token of a session in the cookie."""
         state = self.state
-        return (state.identity.token if state.identity else state.provisional_token) if state.by_cookie else None
-
-    async def expire(self) -> None:
-        """Internal. Ends a login that has outlived the framework's lifetime, but keeps the browser ID."""
-        state = self.state
-        session_id = state.stored["session_id"] if state.stored else state.logged_in().session.session_id
-        await self._nodes.client.revoke(session_id=session_id, reason="session lifetime exceeded")
-        if state.provisional_token is not None:
-            self.web.identifier.memory.forget(key_of(state.provisional_token))
-        self.forget()
-        state.is_deleting_stale_cookie = True
-        state.refused = LoginRequired("the session has ended; log in again", code="session_expired", status=401)
-
-    async def abandon_login(self) -> None:
-        """Internal. Revokes a new login. If no node responds, it is still unusable, because nobody gets its token."""
-        session_id = self.session_id or (self.state.stored["session_id"] if self.state.stored else None)
-        self.forget()
-        with contextlib.suppress(CurfewError):
-            if session_id is not None:
-                await self._nodes.client.revoke(session_id=session_id, reason="session data not saved")
-
-    async def set_cookie_lifetime(self, seconds: int | None) -> None:
-        """Internal. Changes how long the login's cookie lasts. ``None`` makes it end with the browser."""
-        stored, token = self.state.stored, self.cookie_token
-        attributes = lifetime_attributes(seconds is not None, seconds)
-        if stored and token and not attributes.items() <= stored["attributes"].items():
-            if self.state.identity is not None and not self.state.login_changes:
-                await self.web.identifier.confirm(self._nodes, self.state.identity)
-            response = await self._nodes.client.change(stored["session_id"], attributes=attributes)
-            self._set_cookie({**response, "session_token": token})
-
-    async def renew_cookie(self) -> None:
-        """Internal. Restarts a persistent cookie's lifetime, unless that could overwrite a newer login's cookie."""
-        state, token = self.state, self.cookie_token
-        if token not in state.tokens or state.stored is None or (seconds := cookie_max_age(state.stored)) is None:
-            return
-        with contextlib.suppress(CurfewError):
-            if state.identity is None:
-                await self.web.identifier.check_provisional(self._nodes, token)
-            else:
-                await self.web.identifier.by_token(self._nodes, token, touch=False)
-            state.renewed_cookie = self.web.cookie.set(state.request, token, seconds, state.tokens[token])
-
-    @TrackedCall
-    async def request_as_user(self, method: str, path: str, body: dict[str, Any] | None = None, *, bearer: str) -> Any:
-        """Internal. Calls the API with the user's session token."""
-        return await self._nodes.client.request(method, path, body, bearer=bearer)
-
-    def forget(self) -> None:
-        """Internal. Treats the session as ended, and deletes the cookie."""
-        identity = self.state.read()
-        if identity is not None:
-            self.web.identifier.fallback.record_rejection(identity.jwt, identity.session.session_id, "session_revoked")
-        if identity is not None and identity.token is not None:
-            self.web.identifier.memory.refuse(key_of(identity.token), Refusal("session_revoked", is_replaced=False))
-        self.state.identity = self.state.provisional_token = self.state.stored = None
-        self.state.bearer = None
-        if self.state.by_cookie or self.state.tokens:
-            self.web.delete_cookie(self.state)
+        state.cookie_token, state.lifetime = token, Lifetime.of(response["session"])
+        state.cookies.set_session(token, state.lifetime.max_age)
 
     def _require_unsent_headers(self) -> None:
         if self.state.has_begun:
             raise RuntimeError("the response has already started, so the cookie cannot be set; call this earlier")
 
-    def _set_cookie(self, response: SessionAnswer) -> None:
-        token = response["session_token"]
-        session = self.state.stored = response["session"]
-        self.web.identifier.cookie_ends.note(key_of(token), session, is_sent=True)
-        self.web.set_cookie(self.state, token, cookie_max_age(session))
 
-    def _login_fields(self, options: LoginOptions) -> tuple[Any, bool]:
-        """Also returns whether the cookie outlasts the browser."""
-        request = self.state.request
-        device = {"user_agent": (request.header("user-agent") or "")[:USER_AGENT_MAX], "ip_address": request.client}
-        device_attributes = {name: value for name, value in device.items() if value}
-        fields: dict[str, Any] = {**options, "attributes": {**device_attributes, **(options.get("attributes") or {})}}
-        defaults = self.web.login_defaults(self.state)
-        remember = fields.pop("remember", defaults.pop("remember"))
-        cookie_seconds = defaults.pop("cookie_seconds", None)
-        fields["attributes"] |= lifetime_attributes(
-            remember, cookie_seconds if _LIFETIME_OPTIONS.isdisjoint(options) else None
-        )
-        if defaults.keys() - fields.keys():
-            fields = {**defaults, "cap_lifetimes": True, **fields}
-        fields["audience"] = options.get("audience") or [self.web.audience]
-        if "factors" in options:
-            fields["factors"] = [{"method": each} if isinstance(each, str) else each for each in options["factors"]]
-        if (mode := fields.pop("rotation", None)) is not None:
-            if mode not in ("cookie", "body"):
-                raise ValueError('rotation must be "cookie" or "body"')
-            fields["rotation"] = True
-            fields["attributes"][DELIVERY_ATTRIBUTE] = mode
-        if "actor" in options:
-            fields["actor"] = {**options["actor"], "session_token": self.state.logged_in().token}
-        return fields, remember
+class Session(SessionAttributes):
+    """The session of a request, for threads. :class:`AsyncSession` is the same for asyncio."""
+
+    @functools.cached_property
+    def coroutines(self) -> AsyncSession:
+        """Internal. The same session, with coroutines that block."""
+        return AsyncSession(self.web, self.state, self.web.nodes)
+
+    @property
+    def data(self) -> SessionData:
+        """The values stored with the session, such as a cart. They carry over at login and are deleted at logout."""
+        return SessionData(self.coroutines.data)
+
+    @property
+    def ended(self) -> bool:
+        """Whether the session has ended or can't be confirmed. Check this before each chunk of a streaming response."""
+        return not run(self.coroutines.confirm_active())
+
+    login = blocking(AsyncSession.login)
+    refresh = blocking(AsyncSession.refresh)
+    logout = blocking(AsyncSession.logout)
+    logout_everywhere = blocking(AsyncSession.logout_everywhere)
+    require = blocking(AsyncSession.require)
+    extend = blocking(AsyncSession.extend)
+    add_factor = blocking(AsyncSession.add_factor)
+    change = blocking(AsyncSession.change)
+    switch_to = blocking(AsyncSession.switch_to)
 
 
-async def _next_chunk[T](parts: AsyncIterator[T]) -> list[T]:
-    """Returns a list with the next chunk, if any, because a task cannot raise ``StopAsyncIteration``."""
-    async for chunk in parts:
-        return [chunk]
-    return []
+def _check_refresh_token(value: object) -> str:
+    """Validates a token from a request body, which can contain any JSON value."""
+    if not is_refresh_token(value):
+        raise login_required("the refresh token is malformed; log in again", "token_invalid")
+    return value
+
+
+def _name_large_field(error: RequestRefused, fields: Mapping[str, object]) -> CurfewError:
+    """A node rejects an oversized body without reading it, so it can't name the field."""
+    largest = max(fields, key=lambda name: len(str(fields[name])), default="") if error.code == "body_too_large" else ""
+    if largest == "claims":
+        message = "the claims are too large"
+        return RequestRefused(message, code="claims_too_large", status=400, request_id=error.request_id)
+    return data_error(error) if largest == "data_changes" else error

@@ -24,7 +24,7 @@ from starlette.routing import Route, WebSocketRoute
 from curfew import Client
 from curfew.asgi import CurfewMiddleware
 from curfew.flask import Curfew
-from curfew.web.data import _lifetime
+from curfew.web.objects import lifetime
 
 with warnings.catch_warnings():
     warnings.simplefilter("ignore")  # Recent versions of Starlette prefer a different HTTP client.
@@ -67,7 +67,7 @@ class Site:
         self.cleanup.enter_context(
             patch.object(TimestampSigner, "get_timestamp", lambda _: started + int(self._elapsed))
         )
-        self.cleanup.enter_context(patch.object(_lifetime, "_now_ms", lambda: int((started + self._elapsed) * 1000)))
+        self.cleanup.enter_context(patch.object(lifetime, "_now_ms", lambda: int((started + self._elapsed) * 1000)))
 
     def flask(self, *, has_login: bool = False, user_key: str | None = "user", **config: Any) -> Site:
         app = self.app = flask.Flask(__name__)
@@ -85,9 +85,9 @@ class Site:
 
         return self
 
-    def starlette(self, *, user_key: str | None = "user", **options: Any) -> Site:
+    def starlette(self, *, user_key: str | None = "user", error_page: Any = None, **options: Any) -> Site:
         async def page(request: Request) -> HTMLResponse:
-            self.response = HTMLResponse()
+            self.response, request.state.number = HTMLResponse(), 41
             self._result = self._step(request.session)
             return self.response  # type: ignore[no-any-return]
 
@@ -104,6 +104,8 @@ class Site:
             options = {names.get(name, name): value for name, value in options.items()}
             middleware = Middleware(CurfewMiddleware, session=True, user_key=user_key, **options, **self.curfew)
         self.app = Starlette(routes=[Route("/", page), WebSocketRoute("/", socket)], middleware=[middleware])
+        if error_page is not None:
+            self.app.add_exception_handler(Exception, error_page)
         self._client = self.cleanup.enter_context(TestClient(self.app, base_url=ORIGIN))
         return self
 
@@ -120,7 +122,7 @@ class Site:
         self._step, self._result = step, None
         if isinstance(self.app, flask.Flask):
             client = self.app.test_client(use_cookies=False)
-            self.response = client.get(f"{ORIGIN}/", headers=self._headers(), buffered=True)
+            self.response = client.get(f"{ORIGIN}/", headers=self.headers(), buffered=True)
             headers = self.response.headers.getlist("Set-Cookie")
         elif isinstance(self.app, django_project.Browser):
             self.app.cookies.clear()
@@ -129,12 +131,10 @@ class Site:
             headers = [cookie.OutputString() for cookie in self.response.cookies.values()]
         else:
             self._client.cookies.clear()
-            self.response = self._client.get("/", headers=self._headers())
+            self.response = self._client.get("/", headers=self.headers())
             headers = self.response.headers.get_list("set-cookie")
         assert self.response.status_code == 200, self.response.text
-        self.sent = [
-            cookie for header in headers for cookie in SimpleCookie(header.replace("; Partitioned", "")).values()
-        ]
+        self.sent = [cookie for header in headers for cookie in SimpleCookie(header).values()]
         for cookie in self.sent:
             self.cookies[cookie.key] = cookie
             seconds = parse_timestamp(cookie)
@@ -145,11 +145,11 @@ class Site:
     def over_websocket(self, step: Step) -> Any:
         self._step = step
         self._client.cookies.clear()
-        with self._client.websocket_connect(ORIGIN.replace("https", "wss"), headers=self._headers()) as socket:
+        with self._client.websocket_connect(ORIGIN.replace("https", "wss"), headers=self.headers()) as socket:
             socket.receive()
         return self._result
 
-    def _headers(self) -> dict[str, str]:
+    def headers(self) -> dict[str, str]:
         pairs = (f"{name}={cookie.coded_value}" for name, cookie in self.cookies.items())
         return {"User-Agent": self.user_agent, "Cookie": "; ".join(pairs)}
 

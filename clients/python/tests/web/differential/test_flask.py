@@ -91,6 +91,8 @@ def test_session_transaction(site: Site) -> Iterator[object]:
     ("SESSION_COOKIE_PATH", "/", "path"),
     ("SESSION_COOKIE_HTTPONLY", True, "httponly"),
     ("SESSION_COOKIE_SECURE", True, "secure"),
+    ("SESSION_COOKIE_PARTITIONED", True, "partitioned"),
+    ("SESSION_COOKIE_PARTITIONED", True, "secure"),
     ("SESSION_COOKIE_SAMESITE", "Strict", "samesite"),
     ("SESSION_COOKIE_SAMESITE", "lax", "samesite"),
     ("SESSION_COOKIE_SAMESITE", "None", "samesite"),
@@ -117,7 +119,6 @@ def test_defaults_weaken_nothing(site: Site) -> Iterator[object]:
     ("SESSION_COOKIE_PATH", "/shop"),
     ("APPLICATION_ROOT", "/shop"),
     ("SESSION_COOKIE_HTTPONLY", False),
-    ("SESSION_COOKIE_PARTITIONED", True),
     ("SESSION_COOKIE_SAMESITE", "sometimes"),
     ("PERMANENT_SESSION_LIFETIME", 0),
 )

@@ -26,6 +26,7 @@ def test_every_setting_is_compared() -> None:
     ({"same_site": "strict"}, "samesite"),
     ({"same_site": "none"}, "samesite"),
     ({"https_only": True}, "secure"),
+    ({"partitioned": True}, "partitioned"),
     ({"domain": "shop.example"}, "domain"),
 )
 @same
@@ -41,7 +42,7 @@ def test_defaults_weaken_nothing_and_max_age_is_capped(site: Site) -> Iterator[o
     yield site.attributes("name", "secure", "minutes")
 
 
-@cases(("path", "/shop"), ("partitioned", True), ("max_age", 0))
+@cases(("path", "/shop"), ("max_age", 0))
 @refused
 def test_unsupported_setting(site: Site, case: tuple[str, Any]) -> Iterator[object]:
     site.starlette(**dict([case]))
