@@ -191,15 +191,6 @@ routes! {
             => read::<sessions::ExplainSession>,
             takes ExplainRequest, returns 200 ExplainResponse<'static>, or [UnknownSession];
 
-        /// Returns the session's keys and values, without a JWT. The node first checks with a quorum, so
-        /// the response includes writes through other nodes.
-        ///
-        /// If the data is not a JSON object, the node returns 409 `conflict`.
-        "Read keys in session data": POST "/v1/sessions/data/read" API Needs(SessionsRead), Read, []
-            => sessions::read_keys,
-            takes ReadKeysRequest, returns 200 KeysResponse<'static>,
-            or [TokenInvalid SessionNotFound SessionRevoked SessionExpired SessionChanged JwtTooOld Conflict];
-
         /// Sets or removes keys without overwriting the changes of concurrent requests.
         ///
         /// The session's data must be a JSON object whose values are strings; otherwise, the node
@@ -209,6 +200,15 @@ routes! {
             takes DataRequest, up to KeyChanges, returns 204,
             or [TokenInvalid SessionNotFound SessionRevoked SessionExpired SessionChanged JwtTooOld
                 BrowserLoggedOut BrowserLoggedIn VersionMismatch];
+
+        /// Returns the session's keys and values, without a JWT. The node first checks with a quorum, so
+        /// the response includes writes through other nodes.
+        ///
+        /// If the data is not a JSON object, the node returns 409 `conflict`.
+        "Read keys in session data": POST "/v1/sessions/data/read" API Needs(SessionsRead), Read, []
+            => sessions::read_keys,
+            takes ReadKeysRequest, returns 200 KeysResponse<'static>,
+            or [TokenInvalid SessionNotFound SessionRevoked SessionExpired SessionChanged JwtTooOld Conflict];
 
         /// Runs up to 64 calls concurrently, and responds when all have finished. Each call needs the
         /// scope of its own route, and succeeds or fails on its own. The Node.js SDK and Python's
