@@ -64,6 +64,31 @@ def test_connection_is_reused_and_replaced_after_the_node_closes_it(
     assert all(head.startswith(b"GET /private/%2E ") and b"Cookie" not in head for head in received)
 
 
+USUAL = b"HTTP/1.1 200 OK\r\ncurfew-position: a.1\r\n"
+"""A node's header names are lowercase, and the sender for threads reads most such responses itself."""
+
+
+@pytest.mark.parametrize(
+    "response",
+    [
+        pytest.param(USUAL + b"content-length: 2\r\n\r\n{}", id="length"),
+        pytest.param(USUAL + b"content-length:2\r\n\r\n{}", id="no space"),
+        pytest.param(USUAL + b"transfer-encoding: chunked\r\n\r\n1\r\n{\r\n1\r\n}\r\n0\r\n\r\n", id="chunked"),
+        pytest.param(b"HTTP/1.1 100 Continue\r\n\r\n" + USUAL + b"content-length: 2\r\n\r\n{}", id="interim response"),
+    ],
+)
+def test_connection_is_reused_after_any_complete_response(send: Send, response: bytes) -> None:
+    with serve([response, b"HTTP/1.1 204 No Content\r\n\r\n", response]) as (request, _):
+        first, empty, last = send(request), send(request), send(request)
+    assert (first.headers.get("curfew-position"), first.body, empty.status, last.body) == ("a.1", b"{}", 204, b"{}")
+
+
+@pytest.mark.parametrize("ending", [b"\r\n{}", b"connection: close\r\ncontent-length: 2\r\n\r\n{}"])
+def test_response_may_close_its_connection(send: Send, ending: bytes) -> None:
+    with serve([USUAL + ending], [OK]) as (request, _):
+        assert [send(request).body for _ in range(2)] == [b"{}", b"{}"]
+
+
 def test_redirect_is_not_followed(send: Send) -> None:
     with serve([b"HTTP/1.1 307 Moved\r\nLocation: /other\r\nContent-Length: 0\r\n\r\n"]) as (request, _):
         assert send(request).status == 307
@@ -73,6 +98,8 @@ def test_redirect_is_not_followed(send: Send) -> None:
     "response",
     [
         pytest.param(OK[:-1], id="short body"),
+        pytest.param(USUAL + b"content-length: 2\r\n\r\n{", id="short body after usual headers"),
+        pytest.param(USUAL + b"a: " + b"b" * 200_000 + b"\r\ncontent-length: 0\r\n\r\n", id="long header"),
         pytest.param(HEAD + b"Transfer-Encoding: chunked\r\n\r\n2\r\n{}\r\n", id="no last chunk"),
         pytest.param(HEAD + b"Transfer-Encoding: chunked\r\n\r\nzz\r\n", id="invalid chunk"),
         pytest.param(b"-ERR unknown command\r\n\r\n", id="not HTTP"),

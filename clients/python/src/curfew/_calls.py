@@ -1,9 +1,10 @@
 """The client's logic: node selection, retries, and response handling.
 
-This module performs no I/O. :func:`attempts` yields requests and pauses and receives their results, so
-:class:`~curfew.Client` and :class:`~curfew.AsyncClient` differ only in how they send and wait.
+It is written once, as coroutines. :class:`~curfew.Client` sends and waits without suspending, and drives them with
+:func:`run`.
 """
 
+import asyncio
 import contextlib
 import json
 import math
@@ -11,18 +12,21 @@ import random
 import re
 import secrets
 import time
-from collections.abc import Generator, Mapping
+from collections.abc import Coroutine, Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import quote, urlencode
 
 from . import _process
-from ._credentials import Reloadable
-from ._http import NodeError, Request, Response
+from ._credentials import Credentials
+from ._http import AsyncSender, NodeError, Request, Response, Sender
 from ._request_scope import current_scope, trace_headers
 from .errors import ApiKeyRefused, CurfewError, EndReason, LoginRequired, RequestRefused, StepUpRequired, Unavailable
 from .settings import STAND_IN_KEY, Settings, key_is_missing
+from .types import SessionAnswer
+
+type Steps[T] = Coroutine[Any, Any, T]
 
 ATTEMPT_SECONDS_MAX = 3.0
 PAGE_LIMIT = "1000"
@@ -45,7 +49,9 @@ _encode_json = json.JSONEncoder(ensure_ascii=False, allow_nan=False).encode
 
 
 @dataclass(slots=True)
-class Call:
+class Call[T = Any]:
+    """A request to the API, whose response body has the type ``T``."""
+
     method: str
     path: str
     body: Mapping[str, Any] | None = field(default=None, repr=False)
@@ -57,12 +63,17 @@ class Call:
     """The node may delay its response deliberately, so an attempt may use half of the remaining time."""
 
 
-@dataclass(frozen=True)
-class Pause:
-    seconds: float
+def run[T](steps: Steps[T]) -> T:
+    """Runs a coroutine that only makes blocking calls and therefore never suspends."""
+    try:
+        steps.send(None)
+    except StopIteration as done:
+        return done.value  # type: ignore[no-any-return]
+    steps.close()
+    raise RuntimeError("this operation requires an event loop")
 
 
-def start(user_id: str | None, options: Mapping[str, Any]) -> Call:
+def start(user_id: str | None, options: Mapping[str, Any]) -> Call[SessionAnswer]:
     check_id_token(options)
     check_selector(options, LOGIN_CRITERIA)
     body = dict(options) if user_id is None else {"user_id": user_id, **options}
@@ -80,18 +91,18 @@ def check_id_token(options: Mapping[str, Any]) -> None:
         raise ValueError(f"id_token is empty; {advice}")
 
 
-def authenticate(credential: Mapping[str, Any]) -> Call:
+def authenticate(credential: Mapping[str, Any]) -> Call[SessionAnswer]:
     """Exchanges a credential for a JWT. This is a write only if it extends the session."""
     is_write = credential.get("extend_seconds") is not None
     return Call("POST", "/v1/sessions/authenticate", credential, is_write=is_write)
 
 
-def refresh(refresh_token: str) -> Call:
+def refresh(refresh_token: str) -> Call[SessionAnswer]:
     """Exchanges a refresh token for a JWT. It is safe to retry without an idempotency key."""
     return Call("POST", "/v1/sessions/refresh", {"refresh_token": refresh_token})
 
 
-def get(session_id: str) -> Call:
+def get(session_id: str) -> Call[SessionAnswer]:
     return Call("GET", f"/v1/sessions/{_path_segment(session_id)}")
 
 
@@ -108,12 +119,12 @@ def list_page(user_id: str | OMITTED, selector: Mapping[str, Any], status: str, 
     return Call("GET", f"{path}?{urlencode(query)}")
 
 
-def change(session_id: str, changes: Mapping[str, Any]) -> Call:
+def change(session_id: str, changes: Mapping[str, Any]) -> Call[SessionAnswer]:
     may_wait = changes.get("confirm") == "everywhere"
     return Call("PATCH", f"/v1/sessions/{_path_segment(session_id)}", changes, is_write=True, may_wait=may_wait)
 
 
-def operation(action: str, body: Mapping[str, Any]) -> Call:
+def operation[T](action: str, body: Mapping[str, Any]) -> Call[T]:
     """Revokes or changes sessions."""
     check_selector(body)
     may_wait = body.get("confirm") == "everywhere" or "tag" in body or "provider" in body
@@ -143,31 +154,6 @@ def custom_call(method: str, path: str, body: Mapping[str, Any] | None, bearer: 
     return Call(method.upper(), path, body, bearer, is_write=is_write)
 
 
-class Nodes:
-    """A client's failover order and its latest known log position."""
-
-    def __init__(self, urls: tuple[str, ...]) -> None:
-        self.position: str | None = None
-        """The position of the last write. Reads send it to get read-your-writes consistency on any node."""
-        self.order = urls
-
-    def record_failure(self, url: str) -> None:
-        """Moves the node to the end of the failover order."""
-        self.order = (*(node for node in self.order if node != url), url)
-
-    def record_position(self, response: Response | NodeError | None) -> None:
-        position = response.headers.get("curfew-position") if isinstance(response, Response) else None
-        if position and _is_later(position, self.position):
-            self.position = position
-
-
-def _is_later(position: str, known: str | None) -> bool:
-    """Whether a ``<cluster>.<index>`` position is later than ``known`` or from a different cluster."""
-    cluster, _, index = position.partition(".")
-    known_cluster, _, known_index = (known or "").partition(".")
-    return cluster != known_cluster or (len(index), index) > (len(known_index), known_index)
-
-
 class PreparedCall:
     """A call with everything that its attempts share, taken from the caller's context."""
 
@@ -189,120 +175,129 @@ class PreparedCall:
 
     def read(self, response: Response, nodes: Nodes) -> Any:
         """Returns the body of a successful response, or otherwise the corresponding error."""
-        result = parse_response(response)
-        if not (isinstance(result, CurfewError) and is_retryable(result)):
-            nodes.record_position(response)
+        result, position = parse_response(response), response.headers.get("curfew-position")
+        is_final = not (isinstance(result, CurfewError) and is_retryable(result))
+        if is_final and position and position != nodes.position and _is_later(position, nodes.position):
+            nodes.position = position
         return result
+
+
+def _is_later(position: str, known: str | None) -> bool:
+    """Whether a ``<cluster>.<index>`` position is later than ``known`` or from a different cluster."""
+    cluster, _, index = position.partition(".")
+    known_cluster, _, known_index = (known or "").partition(".")
+    return cluster != known_cluster or (len(index), index) > (len(known_index), known_index)
 
 
 def is_retryable(error: CurfewError) -> bool:
     return error.status in RETRYABLE_STATUSES or error.code == "position_ahead"
 
 
-def attempts(
-    prepared: PreparedCall, settings: Settings, nodes: Nodes, api_key: Reloadable[str]
-) -> Generator[Request | Pause, Response | NodeError | None, Any]:
-    """Tries a call on each node in turn until the timeout expires, and returns the response body."""
-    call, seconds, deadline = prepared.call, prepared.seconds, prepared.deadline
-    if _process.fake_cluster is not None:
-        return _process.fake_cluster.answer(call, prepared.body, settings.audience)
-    if settings.api_key == STAND_IN_KEY:
-        raise key_is_missing()
-    rounds, progress = 0, -1
-    first_reason = ""
-    while True:
-        errors: list[CurfewError] = []
-        order = nodes.order
-        for index, node in enumerate(order):
-            remaining = deadline - time.monotonic()
-            if remaining <= 0:
-                break
-            untried = len(order) - index
-            timeout = remaining / min(untried, 2) if call.may_wait else min(remaining / untried, ATTEMPT_SECONDS_MAX)
-            headers = {"Accept": "application/json"}
-            if prepared.body is not None:
-                headers["Content-Type"] = "application/json"
-            if nodes.position and not call.is_write:
-                headers["Curfew-Position"] = nodes.position
-            request = Request(call.method, node, call.path, headers, prepared.body, timeout)
-            response = yield from _send_in_order(request, prepared, api_key)
-            if not isinstance(response, Response):
-                first_reason = first_reason or str(response)
-                # The deadline can cut the last attempt short, and that timeout must not hide a certificate error.
-                suffix = "" if str(response) == first_reason else f"; on the first attempt: {first_reason}"
-                nodes.record_failure(node)
-                errors.append(_no_response_error(f"{response}{suffix}"))
-                continue
-            result = prepared.read(response, nodes)
-            if not isinstance(result, CurfewError):
-                return result
-            if (handled := _problem_field(response, "in_progress").get("sessions", -1)) > progress:
-                progress, deadline = handled, time.monotonic() + seconds
-                errors = [Unavailable(str(result), code=result.code, status=result.status)]
-                rounds = 0
-                break
-            if result.code == "position_ahead":
-                nodes.position = None  # The cluster was restored from a backup.
-            elif is_retryable(result):
-                nodes.record_failure(node)
+class Nodes:
+    """Sends a client's calls, and keeps its failover order and its latest known log position."""
+
+    def __init__(self, settings: Settings, sender_class: type[Sender | AsyncSender]) -> None:
+        self.settings, self.order, credentials = settings, settings.nodes, Credentials(settings)
+        self.sender: Any = sender_class(credentials.ssl_context, credentials.ca)
+        self._api_key = credentials.api_key
+        self.position: str | None = None
+        """The position of the last write. Reads send it to get read-your-writes consistency on any node."""
+
+    async def sleep(self, seconds: float) -> None:
+        await asyncio.sleep(seconds)
+
+    async def _exchange(self, request: Request) -> Response:
+        return await self.sender.send(request)  # type: ignore[no-any-return]
+
+    async def send(self, prepared: PreparedCall) -> Any:
+        """Tries a call on each node in turn until the timeout expires, and returns the response body."""
+        call, seconds, deadline = prepared.call, prepared.seconds, prepared.deadline
+        if _process.fake_cluster is not None:
+            return _process.fake_cluster.answer(call, prepared.body, self.settings.audience)
+        if self.settings.api_key == STAND_IN_KEY:
+            raise key_is_missing()
+        rounds, progress, first_reason = 0, -1, ""
+        while True:
+            errors: list[CurfewError] = []
+            for index, node in enumerate(self.order):
+                if (remaining := deadline - time.monotonic()) <= 0:
+                    break
+                untried = len(self.order) - index
+                share = remaining / min(untried, 2) if call.may_wait else min(remaining / untried, ATTEMPT_SECONDS_MAX)
+                try:
+                    response = await self._send_in_order(prepared, node, share)
+                except NodeError as error:
+                    first_reason = first_reason or str(error)
+                    # The deadline can cut the last attempt short, and that timeout must not hide a certificate error.
+                    suffix = "" if str(error) == first_reason else f"; on the first attempt: {first_reason}"
+                    self._try_last(node)
+                    errors.append(_no_response_error(f"{error}{suffix}"))
+                    continue
+                if not isinstance(result := prepared.read(response, self), CurfewError):
+                    return result
+                if (handled := _problem_field(response, "in_progress").get("sessions", -1)) > progress:
+                    rounds, progress, deadline = 0, handled, time.monotonic() + seconds
+                    errors = [Unavailable(str(result), code=result.code, status=result.status)]
+                    break
+                if result.code == "position_ahead":
+                    self.position = None  # The cluster was restored from a backup.
+                elif is_retryable(result):
+                    self._try_last(node)
+                else:
+                    raise result
+                errors.append(result)
+            pause = random.uniform(0.5, 1) * min(PAUSE_MIN_SECONDS * 2**rounds, PAUSE_MAX_SECONDS)
+            pause = max(pause, min((error.retry_after or 0 for error in errors), default=0))
+            if not errors or prepared.is_probe or time.monotonic() + pause >= deadline:
+                raise errors[-1] if errors else _no_response_error(f"the timeout of {seconds:g} s expired")
+            await self.sleep(pause)
+            rounds += 1
+
+    def _try_last(self, url: str) -> None:
+        self.order = (*(node for node in self.order if node != url), url)
+
+    async def _send_in_order(self, prepared: PreparedCall, node: str, seconds: float) -> Response:
+        """Resends a write that overlapped an operation, unless a revocation followed the start of the request.
+
+        The headers that it adds also apply to later attempts.
+        """
+        retries, headers, scope = 0, prepared.headers, prepared.scope
+        while True:
+            sent_ms = scope.age_ms() if scope else 0
+            response = await self._authorize(prepared, node, seconds)
+            if scope is None or not (operation := _problem_field(response, "superseded_by")):
+                return response
+            # The node measured the operation's age at some time between the two readings.
+            age_ms, received_ms = operation["age_ms"], scope.age_ms()
+            if age_ms > received_ms and headers.get("Curfew-After") != operation["position"]:
+                headers["Curfew-After"] = operation["position"]
+            elif age_ms > sent_ms and retries < OVERLAP_RETRIES_MAX:
+                retries += 1
+            elif operation.get("kind") == "change" and "Curfew-Started" not in headers:
+                headers["Curfew-Started"] = str(math.floor(operation["at_ms"] + age_ms - received_ms))
             else:
-                raise result
-            errors.append(result)
-        pause = random.uniform(0.5, 1) * min(PAUSE_MIN_SECONDS * 2**rounds, PAUSE_MAX_SECONDS)
-        retry_delays = [error.retry_after for error in errors if error.retry_after is not None]
-        if retry_delays and len(retry_delays) == len(errors):
-            pause = max(pause, min(retry_delays))
-        if not errors or prepared.is_probe or time.monotonic() + pause >= deadline:
-            raise errors[-1] if errors else _no_response_error(f"the timeout of {seconds:g} s expired")
-        yield Pause(pause)
-        rounds += 1
+                return response
+
+    async def _authorize(self, prepared: PreparedCall, node: str, seconds: float) -> Response:
+        """Sends a request, and repeats it if the API key was rejected and its file contains a new one."""
+        call, key = prepared.call, self._api_key.value
+        headers = {"Accept": "application/json", "Authorization": f"Bearer {call.bearer or key}", **prepared.headers}
+        if prepared.body is not None:
+            headers["Content-Type"] = "application/json"
+        if self.position and not call.is_write:
+            headers["Curfew-Position"] = self.position
+        response = await self._exchange(Request(call.method, node, call.path, headers, prepared.body, seconds))
+        may_be_rejected = call.bearer is None and response.status in (401, 403)
+        if may_be_rejected and isinstance(parse_response(response), ApiKeyRefused) and self._api_key.reload(key):
+            return await self._authorize(prepared, node, seconds)
+        return response
 
 
-def _send_in_order(
-    request: Request, prepared: PreparedCall, api_key: Reloadable[str]
-) -> Generator[Request, Response | NodeError | None, Response | NodeError | None]:
-    """Resends a write that overlapped an operation, unless a revocation followed the start of the request.
-
-    The headers that it adds also apply to later attempts.
-    """
-    retries, headers, scope = 0, prepared.headers, prepared.scope
-    while True:
-        sent_ms = scope.age_ms() if scope else 0
-        response = yield from _authorize(request, prepared, api_key)
-        if scope is None or not (operation := _problem_field(response, "superseded_by")):
-            return response
-        # The node measured the operation's age at some time between the two readings.
-        age_ms, received_ms = operation["age_ms"], scope.age_ms()
-        if age_ms > received_ms and headers.get("Curfew-After") != operation["position"]:
-            headers["Curfew-After"] = operation["position"]
-        elif age_ms > sent_ms and retries < OVERLAP_RETRIES_MAX:
-            retries += 1
-        elif operation.get("kind") == "change" and "Curfew-Started" not in headers:
-            headers["Curfew-Started"] = str(math.floor(operation["at_ms"] + age_ms - received_ms))
-        else:
-            return response
-
-
-def _problem_field(response: Response | NodeError | None, name: str) -> dict[str, Any]:
-    if isinstance(response, Response) and response.status >= 400:
+def _problem_field(response: Response, name: str) -> dict[str, Any]:
+    if response.status >= 400:
         with contextlib.suppress(ValueError, LookupError, TypeError):
             return dict(response.json()[name])
     return {}
-
-
-def _authorize(
-    request: Request, prepared: PreparedCall, api_key: Reloadable[str]
-) -> Generator[Request, Response | NodeError | None, Response | NodeError | None]:
-    """Sends a request, and repeats it if the API key was rejected and its file contains a new one."""
-    bearer = prepared.call.bearer
-    while True:
-        key = api_key.value
-        headers = {**request.headers, **prepared.headers, "Authorization": f"Bearer {bearer or key}"}
-        response = yield Request(request.method, request.node, request.path, headers, request.body, request.timeout)
-        if bearer is not None or not isinstance(response, Response) or response.status not in (401, 403):
-            return response
-        if not (isinstance(parse_response(response), ApiKeyRefused) and api_key.reload(key)):
-            return response
 
 
 def parse_response(response: Response) -> Any:
@@ -318,7 +313,7 @@ def _no_response_error(reason: str) -> Unavailable:
 
 
 def error_from_response(response: Response, problem: dict[str, Any]) -> CurfewError:
-    status = response.status
+    status, retry_after = response.status, response.headers.get("retry-after") or ""
     code = str(problem.get("code", "unexpected_response"))
     error_class: type[CurfewError]
     if status in RETRYABLE_STATUSES or status == 429 or status < 300:
@@ -336,13 +331,9 @@ def error_from_response(response: Response, problem: dict[str, Any]) -> CurfewEr
         code=code,
         status=status,
         request_id=problem.get("request_id") or response.headers.get("x-request-id"),
-        retry_after=_parse_retry_after(response.headers.get("retry-after")),
+        retry_after=float(retry_after) if re.fullmatch("[0-9]{1,6}", retry_after) else None,
     )
     error.is_replaced = problem.get("replaced")
     if isinstance(ended := problem.get("ended"), dict):
         error.end_reason = EndReason(code, *map(ended.get, EndReason._fields[1:]))
     return error
-
-
-def _parse_retry_after(text: str | None) -> float | None:
-    return float(text) if text and re.fullmatch("[0-9]{1,6}", text) else None

@@ -9,6 +9,7 @@ import encodings.idna  # noqa: F401 - see Sender
 import http.client
 import json
 import math
+import re
 import socket
 import ssl
 import time
@@ -28,10 +29,12 @@ from ._process.forks import enter_openssl, leave_openssl
 CONNECT_SECONDS_MAX = 1.0
 BODY_MAX = 64 * 1024 * 1024
 CHUNK_BYTES_MAX = 64 * 1024
-HEADERS_MAX = 100
 TIMEOUT_PRECISION_SECONDS = 0.01
 KEEP_ALIVE_SECONDS = 30.0
 KEEP_ALIVE_MAX = 20
+_USUAL_HEAD = re.compile(rb"HTTP/1\.1 (20[014]) .*\r\n((?:(?!connection:|transfer-encoding:)[a-z-]+: .*\r\n)*)\r\n")
+_HEADER = re.compile("([a-z-]+): (.*)\r\n")
+_LENGTH = re.compile("[0-9]{1,18}")
 _CLOSED_ERRORS = (ConnectionError, ssl.SSLError)
 """gevent reports a closed TLS connection as a plain ``SSLError``."""
 
@@ -202,7 +205,7 @@ def _exchange(connection: http.client.HTTPConnection, request: Request) -> Strea
             sock.settimeout(timeout)
         with contextlib.suppress(*_CLOSED_ERRORS):  # A node can reject a request without reading its body.
             sock.sendall(_serialize(request))
-        response = _Response(sock, method=request.method)
+        response = (http.client.HTTPResponse if request.method == "HEAD" else _Response)(sock, method=request.method)
     except BaseException:
         connection.close()
         raise
@@ -228,23 +231,20 @@ def _serialize(request: Request) -> bytes:
 
 
 class _Response(http.client.HTTPResponse):
-    """Reads the headers without the ``email`` package, which would take longer than the rest of a call."""
+    """Reads a node's usual headers without the ``email`` package, which takes longer than the rest of a call.
 
-    def begin(self: Any) -> None:
-        version, self.status, self.reason = self._read_status()
-        headers = self.headers = {}
-        for _ in range(HEADERS_MAX):
-            name, has_value, value = self.fp.readline(CHUNK_BYTES_MAX).decode("latin-1").partition(":")
-            if not has_value:
-                break
-            headers.setdefault(name.lower(), value.strip())
-        if name not in ("\r\n", "\n"):
-            raise NodeError("the response's headers are not valid")
-        self.chunked, self.chunk_left = headers.get("transfer-encoding", "").lower() == "chunked", None
-        length = "0" if self.status in (204, 304) or self._method == "HEAD" else headers.get("content-length", "")
-        self.length = int(length) if length.isdecimal() and len(length) < 20 and not self.chunked else None
-        has_end = self.chunked or self.length is not None
-        self.will_close = not has_end or version != "HTTP/1.1" or "close" in headers.get("connection", "").lower()
+    ``http.client`` reads all others, such as those of an error, a chunked body, or a connection that will close.
+    """
+
+    def begin(self) -> None:
+        head = _USUAL_HEAD.match(self.fp.peek())
+        headers: Any = dict(_HEADER.findall(head[2].decode("latin-1"))) if head else {}
+        if head is None or not (head[1] == b"204" or _LENGTH.fullmatch(headers.get("content-length", ""))):
+            super().begin()
+            return
+        self.fp.read(head.end())
+        self.status, self.headers, self.chunked, self.will_close = int(head[1]), headers, False, False
+        self.length = 0 if self.status == 204 else int(headers["content-length"])
 
 
 class _LoopSession(NamedTuple):

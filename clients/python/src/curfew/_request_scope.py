@@ -5,8 +5,8 @@ They log its trace headers, and keep its slow login from overtaking a revocation
 
 import functools
 import re
+import secrets
 import time
-import uuid
 from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Self
@@ -33,7 +33,7 @@ class RequestScope:
 
     @functools.cached_property
     def id(self) -> str:
-        return str(uuid.uuid4())
+        return secrets.token_hex(16)
 
     def age_ms(self) -> float:
         return (time.monotonic() - self.started_at) * 1000

@@ -15,11 +15,9 @@ from collections.abc import Awaitable, Callable
 from typing import Any, NoReturn, Unpack
 
 from ._request_scope import Header
-from .errors import CurfewError, LoginRequired
-from .settings import settings_error
+from .errors import CurfewError, LoginRequired, settings_error
 from .web import AsyncSession, PlainResponse, Web, WebOptions, WebRequest, caches, response_for_error
-from .web.devices import BODY_MAX
-from .web.devices import devices as show_devices
+from .web.devices import BODY_MAX, show_devices
 from .web.guard import LAYERS_MAX, Guard, guard_decorator, is_bound_to_its_name, refuse_unreachable_guards
 from .web.nodes import log
 from .web.objects.asgi import AsgiSession, Headers, refuse_other_sessions
@@ -390,12 +388,9 @@ def _lookup(pairs: Headers) -> Header:
 def login_required(guard: Guard, app: App) -> App:
     """Restricts an ASGI application, or part of one, to logged-in users. Takes the same options as ``require``."""
     if _is_view(app):
-        problem = (
-            f"login_required from curfew.asgi wraps an application with (scope, receive, send), and {app.__name__}"
-        )
-        raise settings_error(
-            f"{problem} is a view; pass the guard as route middleware, or call the session's `require`"
-        )
+        usage = "login_required from curfew.asgi wraps an application with (scope, receive, send)"
+        fix = "pass the guard as route middleware, or call the session's `require`"
+        raise settings_error(f"{usage}, and {app.__name__} is a view; {fix}")
 
     async def guarded(scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] in ("http", "websocket"):

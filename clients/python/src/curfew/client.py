@@ -1,16 +1,13 @@
 """The client for sessions: :class:`Client` for threads, :class:`AsyncClient` for asyncio."""
 
-import asyncio
 import time
-from collections.abc import AsyncIterator, Iterator, Mapping
-from types import TracebackType
-from typing import Any, Literal, Self, TypedDict, Unpack
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from typing import Any, Literal, Self, TypedDict, Unpack, cast
 
 from . import _calls as calls
 from ._batch import Batcher
 from ._calls import OMITTED
-from ._credentials import Credentials
-from ._http import AsyncSender, NodeError, Response, Sender
+from ._http import AsyncSender, Request, Response, Sender
 from .settings import Settings, SettingsOptions
 from .types import (
     AuthenticateRequest,
@@ -42,6 +39,14 @@ class ClaimsOptions(Selector, total=False):
     confirm: Literal["everywhere"]
 
 
+class _BlockingNodes(calls.Nodes):
+    async def sleep(self, seconds: float) -> None:
+        time.sleep(seconds)  # noqa: ASYNC251
+
+    async def _exchange(self, request: Request) -> Response:
+        return self.sender.send(request)  # type: ignore[no-any-return]
+
+
 class Client:
     """Creates, checks, changes, and revokes sessions. A client can be shared between threads.
 
@@ -62,10 +67,8 @@ class Client:
     """
 
     def __init__(self, **options: Unpack[SettingsOptions]) -> None:
-        self._settings = Settings.load(**options)
-        self._nodes = calls.Nodes(self._settings.nodes)
-        self._credentials = Credentials(self._settings)
-        self._sender = Sender(self._credentials.ssl_context, self._credentials.ca)
+        self._nodes = _BlockingNodes(Settings.load(**options), Sender)
+        self._sender = self._nodes.sender
 
     def start(self, user_id: str | None = None, **options: Unpack[StartRequest]) -> SessionAnswer:
         """Creates a session for a user, or an anonymous session if ``user_id`` is omitted.
@@ -73,26 +76,22 @@ class Client:
         Store the ``session_token`` in the user's cookie, because only this response contains it. With
         ``rotation=True``, the response contains a ``refresh_token`` instead.
         """
-        response: SessionAnswer = self._call(calls.start(user_id, options))
-        return response
+        return self._call(calls.start(user_id, options))
 
     def authenticate(self, **credential: Unpack[AuthenticateRequest]) -> SessionAnswer:
         """Checks ``session_token`` or ``session_jwt``; returns the session and a fresh JWT."""
-        response: SessionAnswer = self._call(calls.authenticate(credential))
-        return response
+        return self._call(calls.authenticate(credential))
 
     def refresh(self, refresh_token: str) -> SessionAnswer:
         """Exchanges a refresh token for a JWT. Safe to retry.
 
         If the response contains a ``refresh_token``, it replaces the one that you sent.
         """
-        response: SessionAnswer = self._call(calls.refresh(refresh_token))
-        return response
+        return self._call(calls.refresh(refresh_token))
 
     def get(self, session_id: str) -> SessionAnswer:
         """Returns a session, even if it has ended."""
-        response: SessionAnswer = self._call(calls.get(session_id))
-        return response
+        return self._call(calls.get(session_id))
 
     def list(
         self,
@@ -106,8 +105,7 @@ class Client:
         while True:
             page = self._call(calls.list_page(user_id, selector, status, cursor))
             yield from page["sessions"]
-            cursor = page["next_cursor"]
-            if cursor is None:
+            if (cursor := page["next_cursor"]) is None:
                 return
 
     def change(self, session_id: str, **changes: Unpack[ChangeRequest]) -> SessionAnswer:
@@ -117,16 +115,14 @@ class Client:
         unless you pass ``apply="next_jwt"``. After ``add_factor``, the response contains a new ``session_token``, which
         you must store in the cookie.
         """
-        response: SessionAnswer = self._call(calls.change(session_id, changes))
-        return response
+        return self._call(calls.change(session_id, changes))
 
     def change_sessions(self, **request: Unpack[ChangeSessionsRequest]) -> SessionsChanged:
         """Merges ``claims`` into all selected sessions, or lowers ``idle_timeout_seconds`` or ``max_age_seconds``.
 
         Verifiers reject their earlier JWTs. A session that is already past a new limit is revoked.
         """
-        response: SessionsChanged = self._call(calls.operation("change", request))
-        return response
+        return self._call(calls.operation("change", request))
 
     def change_claims(self, user_id: str, claims: Mapping[str, Any], **options: Unpack[ClaimsOptions]) -> int:
         """Calls :meth:`change_sessions` for the claims of a user, and returns how many sessions it changed."""
@@ -137,8 +133,7 @@ class Client:
 
         With ``confirm="everywhere"``, returns only when no node or verifier accepts them.
         """
-        response: SessionsEnded = self._call(calls.operation("revoke", sessions))
-        return response
+        return self._call(calls.operation("revoke", sessions))
 
     def request(
         self, method: str, path: str, body: Mapping[str, Any] | None = None, *, bearer: str | None = None
@@ -146,23 +141,8 @@ class Client:
         """Calls a route that has no dedicated method. If given, ``bearer`` (a session token) replaces the API key."""
         return self._call(calls.custom_call(method, path, body, bearer))
 
-    def _call(self, call: calls.Call) -> Any:
-        prepared = calls.PreparedCall(call, self._settings)
-        steps = calls.attempts(prepared, self._settings, self._nodes, self._credentials.api_key)
-        outcome: Response | NodeError | None = None
-        while True:
-            try:
-                step = steps.send(outcome)
-            except StopIteration as done:
-                return done.value
-            outcome = None
-            if isinstance(step, calls.Pause):
-                time.sleep(step.seconds)
-            else:
-                try:
-                    outcome = self._sender.send(step)
-                except NodeError as error:
-                    outcome = error
+    def _call[T](self, call: calls.Call[T]) -> T:
+        return cast("T", calls.run(self._nodes.send(calls.PreparedCall(call, self._nodes.settings))))
 
     def close(self) -> None:
         """Closes the connections."""
@@ -171,9 +151,7 @@ class Client:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
 
@@ -186,31 +164,24 @@ class AsyncClient:
     """
 
     def __init__(self, **options: Unpack[SettingsOptions]) -> None:
-        self._settings = Settings.load(**options)
-        self._nodes = calls.Nodes(self._settings.nodes)
-        self._credentials = Credentials(self._settings)
-        self._sender = AsyncSender(self._credentials.ssl_context, self._credentials.ca)
-        self._batcher = Batcher(self._send)
+        self._nodes = calls.Nodes(Settings.load(**options), AsyncSender)
+        self._send: Callable[[calls.PreparedCall], calls.Steps[Any]] = Batcher(self._nodes.send).send
 
     async def start(self, user_id: str | None = None, **options: Unpack[StartRequest]) -> SessionAnswer:
         """See :meth:`Client.start`."""
-        response: SessionAnswer = await self._call(calls.start(user_id, options))
-        return response
+        return await self._call(calls.start(user_id, options))
 
     async def authenticate(self, **credential: Unpack[AuthenticateRequest]) -> SessionAnswer:
         """See :meth:`Client.authenticate`."""
-        response: SessionAnswer = await self._call(calls.authenticate(credential))
-        return response
+        return await self._call(calls.authenticate(credential))
 
     async def refresh(self, refresh_token: str) -> SessionAnswer:
         """See :meth:`Client.refresh`."""
-        response: SessionAnswer = await self._call(calls.refresh(refresh_token))
-        return response
+        return await self._call(calls.refresh(refresh_token))
 
     async def get(self, session_id: str) -> SessionAnswer:
         """See :meth:`Client.get`."""
-        response: SessionAnswer = await self._call(calls.get(session_id))
-        return response
+        return await self._call(calls.get(session_id))
 
     async def list(
         self,
@@ -225,19 +196,16 @@ class AsyncClient:
             page = await self._call(calls.list_page(user_id, selector, status, cursor))
             for session in page["sessions"]:
                 yield session
-            cursor = page["next_cursor"]
-            if cursor is None:
+            if (cursor := page["next_cursor"]) is None:
                 return
 
     async def change(self, session_id: str, **changes: Unpack[ChangeRequest]) -> SessionAnswer:
         """See :meth:`Client.change`."""
-        response: SessionAnswer = await self._call(calls.change(session_id, changes))
-        return response
+        return await self._call(calls.change(session_id, changes))
 
     async def change_sessions(self, **request: Unpack[ChangeSessionsRequest]) -> SessionsChanged:
         """See :meth:`Client.change_sessions`."""
-        response: SessionsChanged = await self._call(calls.operation("change", request))
-        return response
+        return await self._call(calls.operation("change", request))
 
     async def change_claims(self, user_id: str, claims: Mapping[str, Any], **options: Unpack[ClaimsOptions]) -> int:
         """See :meth:`Client.change_claims`."""
@@ -245,8 +213,7 @@ class AsyncClient:
 
     async def revoke(self, **sessions: Unpack[RevokeRequest]) -> SessionsEnded:
         """See :meth:`Client.revoke`."""
-        response: SessionsEnded = await self._call(calls.operation("revoke", sessions))
-        return response
+        return await self._call(calls.operation("revoke", sessions))
 
     async def request(
         self, method: str, path: str, body: Mapping[str, Any] | None = None, *, bearer: str | None = None
@@ -254,34 +221,15 @@ class AsyncClient:
         """See :meth:`Client.request`."""
         return await self._call(calls.custom_call(method, path, body, bearer))
 
-    async def _call(self, call: calls.Call) -> Any:
-        return await self._batcher.send(calls.PreparedCall(call, self._settings))
-
-    async def _send(self, prepared: calls.PreparedCall) -> Any:
-        steps = calls.attempts(prepared, self._settings, self._nodes, self._credentials.api_key)
-        outcome: Response | NodeError | None = None
-        while True:
-            try:
-                step = steps.send(outcome)
-            except StopIteration as done:
-                return done.value
-            outcome = None
-            if isinstance(step, calls.Pause):
-                await asyncio.sleep(step.seconds)
-            else:
-                try:
-                    outcome = await self._sender.send(step)
-                except NodeError as error:
-                    outcome = error
+    async def _call[T](self, call: calls.Call[T]) -> T:
+        return cast("T", await self._send(calls.PreparedCall(call, self._nodes.settings)))
 
     async def aclose(self) -> None:
         """Closes the connections of this event loop."""
-        await self._sender.aclose()
+        await self._nodes.sender.aclose()
 
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         await self.aclose()

@@ -6,7 +6,6 @@ Add ``"curfew.django.CurfewMiddleware"`` to ``MIDDLEWARE``. A view then finds th
 Names outside ``__all__`` are internal.
 """
 
-import dataclasses
 import functools
 import itertools
 import operator
@@ -26,12 +25,11 @@ from django.views.decorators.debug import sensitive_variables
 from .django_sessions._request import EngineSession, EngineState, call_django
 from .django_sessions._settings import engine_web
 from .django_sessions._store import active_exchange, is_engine_active
-from .errors import CurfewError
-from .settings import settings_error
-from .web import AsyncSession, AsyncSessionData, Session, SessionData, Web, WebRequest, caches, response_for_error
-from .web.devices import devices as show_devices
+from .errors import CurfewError, settings_error
+from .web import AsyncSession, AsyncSessionData, LoginState, Session, Web, WebRequest, caches, response_for_error
+from .web.devices import show_devices
 from .web.guard import Guard, callers, describe_guard_above_route, guard_decorator, is_bound_to_its_name
-from .web.nodes import Nodes, log, run
+from .web.nodes import log, run
 
 __all__ = ["CurfewMiddleware", "DjangoSession", "Request", "devices", "login_required"]
 _SHARED_WITH_NINJA: set[Any] = set()
@@ -45,45 +43,25 @@ def _for_asyncio[**P, T](method: Callable[Concatenate[Any, P], T]) -> Callable[C
 class DjangoSession(Session):
     """A request's session. For asynchronous views, each method has a variant whose name starts with ``a``."""
 
-    @functools.cached_property
-    def coroutines(self) -> AsyncSession:
-        """Internal. The same session, with coroutines that block."""
-        return self._with_nodes(self.web.nodes)
-
-    @functools.cached_property
-    def for_asyncio(self) -> AsyncSession:
-        """Internal. The same session, with coroutines that suspend."""
-        return self._with_nodes(self.web.async_nodes)
-
-    def _with_nodes(self, nodes: Nodes) -> AsyncSession:
-        return (EngineSession if isinstance(self.state, EngineState) else AsyncSession)(self.web, self.state, nodes)
+    def __init__(self, web: Web, state: LoginState) -> None:
+        super().__init__(web, state)
+        kind = EngineSession if isinstance(state, EngineState) else AsyncSession
+        self.for_threads, self.for_asyncio = kind(web, state, web.nodes), kind(web, state, web.async_nodes)
 
     @property
     @async_unsafe
-    def data(self) -> SessionData:
-        """The values stored with the session, such as a cart."""
-        return super().data
+    def coroutines(self) -> AsyncSession:
+        """Internal. Every method that blocks uses this, and therefore raises in an asynchronous view."""
+        return self.for_threads
 
     @property
     def adata(self) -> AsyncSessionData:
         """The same as :attr:`data`, for asynchronous views."""
         return self.for_asyncio.data
 
-    @property
-    @async_unsafe
-    def ended(self) -> bool:
-        """Whether the session has ended or can't be confirmed. Check this before each chunk of a streaming response."""
-        return super().ended
-
-    login = sensitive_variables()(async_unsafe(Session.login))  # Error reports must not show the ID token.
-    refresh = sensitive_variables()(async_unsafe(Session.refresh))
-    logout = sensitive_variables()(async_unsafe(Session.logout))
-    logout_everywhere = async_unsafe(Session.logout_everywhere)
-    require = async_unsafe(Session.require)
-    extend = async_unsafe(Session.extend)
-    add_factor = async_unsafe(Session.add_factor)
-    change = async_unsafe(Session.change)
-    switch_to = async_unsafe(Session.switch_to)
+    login = sensitive_variables()(Session.login)  # Error reports must not show the ID token.
+    refresh = sensitive_variables()(Session.refresh)
+    logout = sensitive_variables()(Session.logout)
     alogin = _for_asyncio(AsyncSession.login)
     arefresh = _for_asyncio(AsyncSession.refresh)
     alogout = _for_asyncio(AsyncSession.logout)
@@ -183,7 +161,7 @@ class CurfewMiddleware:
             response.cookies.load(cookie)  # Django's test client reads only `response.cookies`.
         # Don't wrap files that are the same for all users, so that the server can use its fast path.
         if response.streaming and state.has_login and (state.was_read or "Content-Length" not in response):
-            watch = session.for_asyncio.until_ended if response.is_async else session.coroutines.until_ended_blocking
+            watch = session.for_asyncio.until_ended if response.is_async else session.for_threads.until_ended_blocking
             response.streaming_content = watch(response.streaming_content)
         return response
 
@@ -209,7 +187,7 @@ def _protect(guard: Guard, view: Any) -> Any:
         return view
 
     def guarded(request: HttpRequest, *arguments: Any, **options: Any) -> Any:
-        run(session_of(request).coroutines.check(guard))
+        run(session_of(request).for_threads.check(guard))
         return view(request, *arguments, **options)
 
     async def guarded_async(request: HttpRequest, *arguments: Any, **options: Any) -> Any:
@@ -238,10 +216,8 @@ def _ninja_route_markers() -> frozenset[str]:
     """Returns the attributes that Ninja sets on a registered view. A guard added after that is bypassed."""
     sys.modules["ninja"].Router().get("/")(view := lambda request: None)
     if not vars(view):
-        log.warning(
-            "with this version of Django Ninja, a guard above a route cannot be detected and guards nothing; "
-            "check that each login_required is below its route decorator"
-        )
+        problem = "with this version of Django Ninja, a guard above a route cannot be detected and guards nothing"
+        log.warning("%s; check that each login_required is below its route decorator", problem)
     return frozenset(vars(view))
 
 
@@ -258,12 +234,12 @@ def session_of(request: object) -> DjangoSession:
 @csrf_exempt  # The middleware rejects cross-site requests.
 def devices(request: Request) -> HttpResponse:
     """The "Your devices" page: ``path("devices", devices)``."""
-    body, status, headers = run(show_devices(session_of(request).coroutines, request.body))
+    body, status, headers = run(show_devices(session_of(request).for_threads, request.body))
     return HttpResponse(body, status=status, headers=headers)
 
 
 def _request(request: HttpRequest) -> WebRequest:
     web_request = WebRequest.from_environ(request.META, request.scheme or "http", request.get_host(), request.path)
     if scope := getattr(request, "scope", None):
-        web_request = dataclasses.replace(web_request, http_version=scope.get("http_version", "1.1"), connection=scope)
+        web_request.http_version, web_request.connection = scope.get("http_version", "1.1"), scope
     return web_request

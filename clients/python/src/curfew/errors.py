@@ -54,6 +54,11 @@ class SettingsError(CurfewError, ValueError):
     """A setting is missing or malformed. Correct it; the message says how."""
 
 
+def settings_error(message: str) -> SettingsError:
+    """Internal. Creates the error for an invalid setting."""
+    return SettingsError(message, code="invalid_settings")
+
+
 class LoginRequired(CurfewError):
     """The session has ended, or the credential is not valid: the user must log in again."""
 

@@ -7,17 +7,16 @@ Names outside ``__all__`` are internal, except for :class:`AsyncSession`.
 """
 
 import functools
-from typing import Annotated, Any, NoReturn
+from typing import Annotated, Any, Unpack
 
 from fastapi import Depends, Request, Response
 from fastapi.requests import HTTPConnection
 
 from .asgi import AsyncSession as AsyncSession
 from .asgi import CurfewMiddleware, session_of
-from .types import AcrName
 from .web import Session as BlockingSession
-from .web.devices import devices as show_devices
-from .web.guard import Guard
+from .web.devices import show_devices
+from .web.guard import Guard, GuardOptions
 
 __all__ = ["CurfewMiddleware", "Session", "SyncSession", "UserId", "devices", "login_required", "require"]
 
@@ -49,9 +48,9 @@ login_required = _EagerGuard(_user_id)
 """The dependency behind :data:`UserId`. Use it for a whole router: ``dependencies=[Depends(login_required)]``."""
 
 
-def require(*, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn) -> Any:
+def require(**options: Unpack[GuardOptions]) -> Any:
     """A dependency that requires a strong or recent login: ``dependencies=[require(acr="aal2")]``."""
-    guard = Guard.of(acr, max_age_seconds, unknown)
+    guard = Guard.of(**options)
 
     async def check(connection: HTTPConnection) -> None:
         await session_of(connection.scope).check(guard)

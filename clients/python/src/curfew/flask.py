@@ -20,12 +20,10 @@ from flask import Flask, Request, Response, g, has_request_context
 from flask.sessions import SecureCookieSessionInterface, SessionMixin
 
 from ._request_scope import active_scope
-from .errors import CurfewError
-from .settings import settings_error
+from .errors import CurfewError, settings_error
 from .web import Session, Web, WebOptions, WebRequest, caches, response_for_error
 from .web.cookie import SessionCookie
-from .web.devices import BODY_MAX
-from .web.devices import devices as show_devices
+from .web.devices import BODY_MAX, show_devices
 from .web.guard import Guard, describe_guard_above_route, guard_decorator, is_below_a_guard, is_bound_to_its_name
 from .web.nodes import run
 from .web.objects import flask as objects

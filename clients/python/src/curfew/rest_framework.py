@@ -6,7 +6,7 @@ Add ``"curfew.rest_framework.CurfewAuthentication"`` to ``DEFAULT_AUTHENTICATION
 import functools
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Any, NoReturn
+from typing import Any, NoReturn, Unpack
 
 from django.contrib.auth import get_user_model
 from django.core.exceptions import ObjectDoesNotExist, ValidationError
@@ -16,10 +16,8 @@ from rest_framework.permissions import OR, BasePermission
 from rest_framework.request import Request
 
 from .django import DjangoSession, session_of
-from .errors import CurfewError, LoginRequired, StepUpRequired
-from .settings import settings_error
-from .types import AcrName
-from .web.guard import Guard
+from .errors import CurfewError, LoginRequired, StepUpRequired, settings_error
+from .web.guard import Guard, GuardOptions
 from .web.nodes import run
 from .web.responses import challenge_for
 
@@ -82,11 +80,9 @@ class DjangoUserAuthentication(CurfewAuthentication):
             return None
 
 
-def require(
-    *, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn
-) -> type[BasePermission]:
+def require(**options: Unpack[GuardOptions]) -> type[BasePermission]:
     """A permission that requires a strong or recent login: ``permission_classes = [require(acr="aal2")]``."""
-    return type("StepUp", (_Permission,), {"guard": Guard.of(acr, max_age_seconds, unknown)})
+    return type("StepUp", (_Permission,), {"guard": Guard.of(**options)})
 
 
 class _Permission(BasePermission):
@@ -96,7 +92,7 @@ class _Permission(BasePermission):
         session = session_of(request)
         earlier_error = session.state.error
         try:
-            run(session.coroutines.check(self.guard))  # The middleware turns a rejection into a response.
+            run(session.for_threads.check(self.guard))  # The middleware turns a rejection into a response.
         except (LoginRequired, StepUpRequired) as rejection:
             if not _has_alternative(view):
                 raise

@@ -15,7 +15,7 @@ from typing import Any, Literal, TypedDict, Unpack
 from urllib.parse import urlsplit
 
 from . import _process
-from .errors import ApiKeyRefused, SettingsError
+from .errors import ApiKeyRefused, settings_error
 
 DEFAULT_NODE = "http://127.0.0.1:7400"
 LEEWAY_MAX_SECONDS = 10
@@ -138,11 +138,6 @@ def check_options(options: Mapping[str, Any]) -> None:
         _parse_nodes(nodes)
 
 
-def settings_error(message: str) -> SettingsError:
-    """Creates the error for an invalid setting."""
-    return SettingsError(message, code="invalid_settings")
-
-
 def _clean(value: str | None) -> str:
     """Strips what editors and shells add: a byte order mark, whitespace, and quotes."""
     text = (value or "").strip().removeprefix("\ufeff").strip()
@@ -217,10 +212,8 @@ def read_file(variable: str, path: str) -> str:
 
 
 def _parse_nodes(option: str | Iterable[str]) -> tuple[str, ...]:
-    entries = [option] if isinstance(option, str) else list(option)
-    urls = [
-        _parse_node_url(url) for text in entries for part in re.split(r"[\s,]+", _clean(text)) if (url := _clean(part))
-    ]
+    text = " ".join(map(_clean, [option] if isinstance(option, str) else option))
+    urls = [_parse_node_url(url) for part in re.split(r"[\s,]+", text) if (url := _clean(part))]
     if not urls:
         raise settings_error(f"nodes has no URL; pass the addresses of the nodes, such as {DEFAULT_NODE}")
     return tuple(dict.fromkeys(urls))
@@ -232,9 +225,7 @@ def _parse_node_url(url: str) -> str:
         parts = urlsplit(url)
         host, port = parts.hostname, parts.port
     except ValueError:
-        host = None
-        port = None
-        parts = urlsplit("")
+        parts, host, port = urlsplit(""), None, None
     if parts.scheme not in ("http", "https") or not host:
         raise settings_error(f"the URL of a node must be http:// or https:// and a host, such as {DEFAULT_NODE}")
     origin = f"{parts.scheme}://{f'[{host}]' if ':' in host else host}{'' if port is None else f':{port}'}"

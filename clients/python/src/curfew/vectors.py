@@ -40,11 +40,8 @@ class Scenario:
         for number, step in enumerate(self.scenario["steps"]):
             self.boot_us = step["boot_us"]
             self.wall_ms = step["wall_ms"]
-            self.clocks.read()
-            ((action, value),) = (
-                (name, argument) for name, argument in step.items() if name not in ("boot_us", "wall_ms")
-            )
-            if not self._run_step(action, value):
+            [action] = step.keys() - {"boot_us", "wall_ms"}
+            if not self._run_step(action, step[action]):
                 yield number
 
     def _run_step(self, action: str, value: Any) -> bool:
@@ -118,11 +115,9 @@ def main(arguments: Sequence[str]) -> int:
     failed = 0
     for file in files:
         scenario = json.loads(file.read_text(encoding="utf-8"))
-        failed_steps = sorted(
-            {step for chunk_size in (WHOLE, 1) for step in Scenario(scenario, chunk_size).failed_steps()}
-        )
-        print(f"FAILED {scenario['name']} step {failed_steps[0]}" if failed_steps else f"passed {scenario['name']}")
-        failed += bool(failed_steps)
+        steps = [step for chunk_size in (WHOLE, 1) for step in Scenario(scenario, chunk_size).failed_steps()]
+        print(f"FAILED {scenario['name']} step {min(steps)}" if steps else f"passed {scenario['name']}")
+        failed += bool(steps)
     return min(failed, 1)
 
 

@@ -373,6 +373,18 @@ def test_impersonation_keeps_the_lifetime_of_the_staff_members_cookie(browser: B
     assert browser.send("post", "/hijack/release/").cookies["sessionid"]["max-age"] == ""
 
 
+def one_device(_request: Any, _user: Any) -> dict[str, Any]:
+    return {"tags": ["org:acme"], "sessions_per_user_max": 1, "sessions_per_user_tag": "org:acme"}
+
+
+def test_impersonation_ignores_the_session_limit(options: dict[str, Any], browser: Browser) -> None:
+    staff, user = new_user(is_superuser=True), new_user()
+    with override_settings(CURFEW={**options, "feed": False, "login_options": f"{__name__}.one_device"}):
+        evicted, own_device = Browser().log_in(user), Browser().log_in(user)
+        hijack(browser.log_in(staff), user)
+        assert (evicted.user_id, own_device.user_id) == (None, user.pk)
+
+
 def test_impersonation_survives_a_receiver_that_saves(api: Client, browser: Browser) -> None:
     def receiver(request: Any, **_: object) -> None:
         request.session.save()

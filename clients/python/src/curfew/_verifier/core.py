@@ -7,6 +7,7 @@ sees at least the revocations that were known when it read the clocks.
 Verifying threads take no lock. The caller must serialize updates.
 """
 
+from dataclasses import dataclass
 from typing import NamedTuple
 
 from ..errors import Refused
@@ -41,15 +42,13 @@ class ClusterTime(NamedTuple):
         return self.now_ms + (boot_us - self.boot_us) * 999 // 1_000_000
 
 
+@dataclass(slots=True)
 class CachedJwt:
     """A verified JWT, with the key set and revocation store version that it was last checked against."""
 
-    __slots__ = ("claims", "keys", "version")
-
-    def __init__(self, claims: Claims, keys: Keys, version: int) -> None:
-        self.claims = claims
-        self.keys = keys
-        self.version = version
+    claims: Claims
+    keys: Keys
+    version: int
 
 
 class Core:
@@ -111,13 +110,12 @@ class Core:
         cached = self._jwt_cache.get(jwt) or self._previous_jwt_cache.get(jwt)
         if cached is None or cached.keys is not self.keys:
             cached = self._verify_uncached(jwt, now_ms, now)
-        else:
-            claims = cached.claims
-            if not claims.not_before_ms <= now_ms < claims.not_after_ms:
-                raise self._validity_period_error(claims, now_ms)
+        claims = cached.claims
+        if not claims.not_before_ms <= now_ms < claims.not_after_ms:
+            raise self._validity_period_error(claims, now_ms)
         version = revocations.version
         if cached.version != version:
-            code = revocations.code(cached.claims)
+            code = revocations.code(claims)
             if code is not None:
                 raise _rejection(code)
             cached.version = version
@@ -125,7 +123,6 @@ class Core:
         # lookup may have missed one.
         if revocations.clear_count != clear_count or revocations.swept_us > boot_us + RETENTION_MARGIN_US:
             raise self._stale_error(now)
-        claims = cached.claims
         return VerifiedSession(claims.user_id, claims.session_id, claims.all, claims.kid)
 
     def revocation_code(self, claims: Claims) -> str | None:
@@ -150,13 +147,9 @@ class Core:
                 raise self._unknown_signer_error(now, "no key of the cluster has its `kid`")
             keys.check(parts, kid, alg)
             claims = read_claims(parts.payload, kid, self.issuers, self.audience, self.leeway_ms)
-        except IssuerError as error:
-            raise (
-                self._unknown_signer_error(now, str(error))
-                if self.discovers_issuer
-                else _rejection("token_invalid", str(error))
-            ) from None
         except InvalidJwtError as error:
+            if isinstance(error, IssuerError) and self.discovers_issuer:
+                raise self._unknown_signer_error(now, str(error)) from None
             raise _rejection("token_invalid", str(error)) from None
         if not claims.not_before_ms <= now_ms < claims.not_after_ms:
             raise self._validity_period_error(claims, now_ms)
@@ -184,12 +177,8 @@ class Core:
 
     def _stale_error(self, now: Reading, reason: str = "the verifier is not up to date with the cluster") -> Refused:
         is_long_outage = self.lease is not NO_LEASE and now.boot_us - self.lease.until_us >= LONG_OUTAGE_US
-        return Refused(
-            f"{reason}; try again soon",
-            code="verifier_stale",
-            status=503,
-            retry_after=RETRY_LATER_SECONDS if is_long_outage else RETRY_SOON_SECONDS,
-        )
+        retry_after = RETRY_LATER_SECONDS if is_long_outage else RETRY_SOON_SECONDS
+        return Refused(f"{reason}; try again soon", code="verifier_stale", status=503, retry_after=retry_after)
 
     @property
     def keys_due(self) -> bool:

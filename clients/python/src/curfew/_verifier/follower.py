@@ -117,9 +117,8 @@ class Follower:
         """Loads the revocation list if necessary, then reads the stream until it ends."""
         feed = self._feed
         tracker = self._feed.tracker
-        idle_timeout = idle_timeout_seconds(self._heartbeat_ms) * 2 ** min(
-            self._nodes.failed // len(self._nodes.urls), 3
-        )
+        failed_rounds = self._nodes.failed // len(self._nodes.urls)
+        idle_timeout = idle_timeout_seconds(self._heartbeat_ms) * 2 ** min(failed_rounds, 3)
         if not tracker.has_complete_list:
             if tracker.is_full:
                 time.sleep(FULL_PAUSE_SECONDS)
@@ -193,10 +192,7 @@ class Follower:
         """Whether heartbeats have stopped renewing the lease, or the node is lagging. The lease may still be valid."""
         now_us = self._feed.clocks.read().boot_us
         lease = self._feed.core.lease
-        renewal_timeout = max(
-            idle_timeout, min(idle_timeout * 2 ** min(self._stale_node_count, 8), RENEWAL_TIMEOUT_MAX_SECONDS)
-        )
+        backoff = min(idle_timeout * 2 ** min(self._stale_node_count, 8), RENEWAL_TIMEOUT_MAX_SECONDS)
         max_age_us = max(lease.max_staleness_ms * 625, idle_timeout * 1_000_000)
-        return now_us - renewed_us > renewal_timeout * 1_000_000 or (
-            self._stale_node_count == 0 and lease.until_us > 0 and now_us - lease.as_of_us > max_age_us
-        )
+        is_lagging = self._stale_node_count == 0 and lease.until_us > 0 and now_us - lease.as_of_us > max_age_us
+        return is_lagging or now_us - renewed_us > max(idle_timeout, backoff) * 1_000_000

@@ -5,7 +5,7 @@ import re
 from typing import Any, NamedTuple
 
 from .messages import SESSION_ID
-from .strict_json import INTEGER_MAX, NotStrictError, read_object
+from .strict_json import NotStrictError, is_integer, read_object
 
 JWT_MAX = 8192
 HEADER_DEPTH_MAX = 4
@@ -16,8 +16,8 @@ BASE64URL = re.compile("[A-Za-z0-9_-]+")
 _JWT_PATTERN = re.compile(r"\.".join([f"({BASE64URL.pattern})"] * 3))
 _TYPES = frozenset({"at+jwt", "application/at+jwt", "jwt"})
 _FORBIDDEN_HEADER_FIELDS = frozenset({"crit", "b64", "jwk", "jku", "x5u", "x5c", "zip", "enc", "cty", "p2c"})
-_CANONICAL_SECOND_CHARS = frozenset("AQgw")
-_CANONICAL_THIRD_CHARS = frozenset("AEIMQUYcgkosw048")
+_LAST_CHARS = {1: "", 2: "AQgw", 3: "AEIMQUYcgkosw048"}
+"""The characters that can end a base64url string, by the length of its incomplete last group."""
 
 
 class InvalidJwtError(ValueError):
@@ -64,10 +64,7 @@ def parse(jwt: str) -> ParsedJwt:
 
 def is_canonical(text: str) -> bool:
     """Whether a base64url string encodes whole bytes and its unused bits are zero."""
-    remainder = len(text) % 4
-    return remainder == 0 or (
-        remainder > 1 and text[-1] in (_CANONICAL_SECOND_CHARS if remainder == 2 else _CANONICAL_THIRD_CHARS)
-    )
+    return len(text) % 4 == 0 or text[-1] in _LAST_CHARS[len(text) % 4]
 
 
 def decode(text: str) -> bytes:
@@ -77,10 +74,7 @@ def decode(text: str) -> bytes:
 
 def read_header(text: str) -> tuple[str, str]:
     """Validates a header and returns its ``kid`` and ``alg``."""
-    try:
-        header = read_object(decode(text), HEADER_DEPTH_MAX)
-    except NotStrictError:
-        raise InvalidJwtError("its header is not strict JSON") from None
+    header = _read_segment("header", text, HEADER_DEPTH_MAX)
     kid = header.get("kid")
     alg = header.get("alg")
     typ = header.get("typ")
@@ -95,10 +89,7 @@ def read_header(text: str) -> tuple[str, str]:
 
 def read_claims(text: str, kid: str, issuers: tuple[str, ...], audience: str, leeway_ms: int) -> Claims:
     """Validates a payload's claims. The caller checks the signature and the validity period."""
-    try:
-        claims = read_object(decode(text), PAYLOAD_DEPTH_MAX)
-    except NotStrictError:
-        raise InvalidJwtError("its payload is not strict JSON") from None
+    claims = _read_segment("payload", text, PAYLOAD_DEPTH_MAX)
     if claims.get("iss") not in issuers:
         raise IssuerError("the JWT is from another issuer")
     if audience not in _audiences(claims.get("aud")):
@@ -130,8 +121,14 @@ def read_claims(text: str, kid: str, issuers: tuple[str, ...], audience: str, le
 
 def change_index(claims: dict[str, Any]) -> int:
     """The log index of the last session change that the JWT reflects. A non-integer value means no change."""
-    change = claims.get("curfew_change")
-    return change if type(change) is int and 0 <= change <= INTEGER_MAX else 0
+    return change if is_integer(change := claims.get("curfew_change")) else 0
+
+
+def _read_segment(name: str, text: str, depth_max: int) -> dict[str, Any]:
+    try:
+        return read_object(decode(text), depth_max)
+    except NotStrictError:
+        raise InvalidJwtError(f"its {name} is not strict JSON") from None
 
 
 def _audiences(aud: object) -> list[str]:
@@ -141,7 +138,6 @@ def _audiences(aud: object) -> list[str]:
 
 
 def _integer(claims: dict[str, Any], name: str) -> int:
-    value = claims.get(name)
-    if type(value) is not int or not 0 <= value <= INTEGER_MAX:
+    if not is_integer(value := claims.get(name)):
         raise InvalidJwtError(f"`{name}` must be a whole number from 0 to 2^53")
     return value

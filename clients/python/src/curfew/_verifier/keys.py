@@ -3,7 +3,7 @@
 import contextlib
 import functools
 from collections.abc import Callable
-from typing import Any
+from typing import Any, NamedTuple
 
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding, rsa
@@ -31,10 +31,9 @@ class KeysError(ValueError):
     """The entire key set is rejected."""
 
 
-class Key:
-    def __init__(self, alg: str, check: VerifySignature) -> None:
-        self.alg = alg
-        self.check = check
+class Key(NamedTuple):
+    alg: str
+    check: VerifySignature
 
 
 class Keys:
@@ -96,12 +95,8 @@ def _read_key(kid: str, jwk: dict[str, Any]) -> Key | None:
     if (isinstance(kty, str) and kty not in _TYPES) or (isinstance(alg, str) and alg not in _ALGORITHMS):
         return None
     operations = jwk.get("key_ops", ["verify"])
-    may_verify = (
-        isinstance(operations, list)
-        and all(isinstance(operation, str) for operation in operations)
-        and "verify" in operations
-    )
-    if jwk.get("use", "sig") != "sig" or not may_verify:
+    is_list = isinstance(operations, list) and all(isinstance(operation, str) for operation in operations)
+    if jwk.get("use", "sig") != "sig" or not is_list or "verify" not in operations:
         raise KeysError(f"the key {kid} is not for signatures")
     if not isinstance(alg, str) or _ALGORITHMS[alg][:2] != (kty, None if kty == "RSA" else jwk.get("crv")):
         raise KeysError(f"the key {kid} has no `alg`, or one that does not match its type")

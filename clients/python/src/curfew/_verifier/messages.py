@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, NamedTuple
 
 from ..errors import CurfewError
-from .strict_json import INTEGER_MAX, NotStrictError, read_object
+from .strict_json import INTEGER_MAX, NotStrictError, is_integer, read_object
 
 SESSION_ID = re.compile("ses_[A-Za-z0-9_-]{21}[AQgw]")
 """``ses_`` and 16 bytes in canonical base64url."""
@@ -66,20 +66,29 @@ class Revocation(NamedTuple):
 class Message:
     """A JSON object from a node. Its fields are validated as they are read."""
 
-    def __init__(self, text: str | bytes) -> None:
+    def __init__(self, source: str | bytes | dict[str, Any]) -> None:
         try:
-            self.fields = read_object(text, DEPTH_MAX)
+            self.fields = source if isinstance(source, dict) else read_object(source, DEPTH_MAX)
         except NotStrictError:
             raise FeedError("a message from a node is not one unambiguous JSON object") from None
 
     def integer(self, name: str) -> int:
-        return _integer(self.fields, name)
+        if not is_integer(value := self.fields.get(name)):
+            raise FeedError(f"`{name}` must be a whole number from 0 to 2^53")
+        return value
 
     def text(self, name: str) -> str:
-        return _text(self.fields, name)
+        if not isinstance(value := self.fields.get(name), str):
+            raise FeedError(f"`{name}` must be a string")
+        return value
 
     def optional_text(self, name: str) -> str | None:
-        return None if self.fields.get(name) is None else _text(self.fields, name)
+        return None if self.fields.get(name) is None else self.text(name)
+
+    def session_id(self, name: str) -> str:
+        if not SESSION_ID.fullmatch(value := self.text(name)):
+            raise FeedError(f"`{name}` must be a session id")
+        return value
 
     def position(self) -> Position:
         return Position.read(self.fields.get("position"))
@@ -102,7 +111,7 @@ class Message:
         revocations = self.fields.get("revocations")
         if not isinstance(revocations, list) or not all(isinstance(entry, dict) for entry in revocations):
             raise FeedError("`revocations` must be a list of objects")
-        return [_parse_revocation(entry) for entry in revocations]
+        return [_parse_revocation(Message(entry)) for entry in revocations]
 
 
 def read_time(text: object) -> int:
@@ -120,59 +129,25 @@ def read_time(text: object) -> int:
     return time_ms
 
 
-def _parse_revocation(fields: dict[str, Any]) -> Revocation:
+def _parse_revocation(entry: Message) -> Revocation:
+    fields, scope = entry.fields, entry.fields.get("scope")
     retention_ms = read_time(fields.get("until")) - read_time(fields.get("at"))
     if retention_ms < 0:
         raise FeedError("a revocation ends before it was made")
-    for name, value in fields.items():
-        if value is not None and name in _FIELD_VALIDATORS:
-            _FIELD_VALIDATORS[name](fields, name)
-    scope = fields.get("scope")
+    for name in ("index", "rev_below", "session_id", "user_id", "application", "except_session_id", "kid", "reason"):
+        if fields.get(name) is not None:  # The type must be correct even if the scope does not use the field.
+            (entry.integer if name in ("index", "rev_below") else entry.text)(name)
     if scope == "session":
-        return Revocation(scope, _session_id(fields, "session_id"), 0, None, retention_ms)
+        return Revocation(scope, entry.session_id("session_id"), 0, None, retention_ms)
     if scope == "change":
-        return Revocation(scope, _session_id(fields, "session_id"), _integer(fields, "index"), None, retention_ms)
+        return Revocation(scope, entry.session_id("session_id"), entry.integer("index"), None, retention_ms)
     if scope == "user":
-        exempt_session = None if fields.get("except_session_id") is None else _session_id(fields, "except_session_id")
-        return Revocation(scope, _text(fields, "user_id"), _integer(fields, "rev_below"), exempt_session, retention_ms)
+        exempt_session = None if fields.get("except_session_id") is None else entry.session_id("except_session_id")
+        return Revocation(scope, entry.text("user_id"), entry.integer("rev_below"), exempt_session, retention_ms)
     if scope == "application":
-        return Revocation(scope, _text(fields, "application"), _integer(fields, "rev_below"), None, retention_ms)
+        return Revocation(scope, entry.text("application"), entry.integer("rev_below"), None, retention_ms)
     if scope == "all":
-        return Revocation(scope, "", _integer(fields, "rev_below"), None, retention_ms)
+        return Revocation(scope, "", entry.integer("rev_below"), None, retention_ms)
     if scope == "key":
-        return Revocation(scope, _text(fields, "kid"), 0, None, retention_ms)
+        return Revocation(scope, entry.text("kid"), 0, None, retention_ms)
     raise FeedError("a revocation has a scope that this release does not know")
-
-
-def _integer(fields: dict[str, Any], name: str) -> int:
-    value = fields.get(name)
-    if type(value) is not int or not 0 <= value <= INTEGER_MAX:  # `isinstance` would accept a bool.
-        raise FeedError(f"`{name}` must be a whole number from 0 to 2^53")
-    return value
-
-
-def _text(fields: dict[str, Any], name: str) -> str:
-    value = fields.get(name)
-    if not isinstance(value, str):
-        raise FeedError(f"`{name}` must be a string")
-    return value
-
-
-def _session_id(fields: dict[str, Any], name: str) -> str:
-    value = _text(fields, name)
-    if not SESSION_ID.fullmatch(value):
-        raise FeedError(f"`{name}` must be a session id")
-    return value
-
-
-_FIELD_VALIDATORS = {
-    "index": _integer,
-    "rev_below": _integer,
-    "session_id": _text,
-    "user_id": _text,
-    "application": _text,
-    "except_session_id": _text,
-    "kid": _text,
-    "reason": _text,
-}
-"""Revocation fields that are type-checked even if the scope does not use them."""

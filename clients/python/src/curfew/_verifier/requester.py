@@ -2,7 +2,6 @@
 
 import json
 import random
-from collections.abc import Iterator
 
 from .._http import NodeError
 from .clock import Reading
@@ -114,10 +113,10 @@ class Requester:
                 log.info("no issuer from %s: %s", node, error)
         return False
 
-    def _nodes_by_preference(self) -> Iterator[str]:
-        """Yields the followed node first, because it is sure to have the keys that it announced."""
+    def _nodes_by_preference(self) -> list[str]:
+        """Puts the followed node first, because it is sure to have the keys that it announced."""
         followed = self._feed.node
-        yield from sorted(random.sample(self._nodes, len(self._nodes)), key=lambda node: node != followed)
+        return sorted(random.sample(self._nodes, len(self._nodes)), key=lambda node: node != followed)
 
     def _send_ack_if_due(self) -> int:
         """Returns the microseconds to wait before checking again."""
@@ -132,7 +131,7 @@ class Requester:
             ack = feed.tracker.ack(now)
         if node is None or stream is None or ack is None:
             return _to_micros(KEYS_REFRESH_SECONDS)
-        body = {"subscriber": ack.subscriber, "index": ack.index, "held_ms": ack.held_ms, "nonce": feed.new_nonce()}
+        body = {**vars(ack), "nonce": feed.new_nonce()}
         timeout = idle_timeout_seconds(stream.heartbeat_ms)
         try:
             response = require_ok(self._sender.send(feed.post(node, "/v1/revocations/ack", timeout, body)))
@@ -154,10 +153,8 @@ class Requester:
             return now.boot_us
         if stream.pending_index > stream.acked:
             # Add jitter, because a burst of acknowledgements would delay the revocation for other verifiers.
-            if not self._ack_planned_us:
-                self._ack_planned_us = now.boot_us + _to_micros(
-                    with_jitter(stream.heartbeat_ms * ACK_HEARTBEATS / 1000)
-                )
+            delay_us = _to_micros(with_jitter(stream.heartbeat_ms * ACK_HEARTBEATS / 1000))
+            self._ack_planned_us = self._ack_planned_us or now.boot_us + delay_us
             return min(self._ack_planned_us, stream.anchored_at.boot_us + self._anchor_interval_us)
         return stream.anchored_at.boot_us + self._anchor_interval_us
 

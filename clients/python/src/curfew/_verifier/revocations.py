@@ -37,19 +37,19 @@ class Cutoff(NamedTuple):
 
     def merge(self, below: int, exempt_session: str | None) -> Cutoff:
         if below > self.below:
-            return Cutoff(
-                below, exempt_session, self.exempt_from_rev if exempt_session == self.exempt_session else self.below
-            )
+            is_same = exempt_session == self.exempt_session
+            return Cutoff(below, exempt_session, self.exempt_from_rev if is_same else self.below)
         if exempt_session is not None and exempt_session == self.exempt_session:
             return self
         return self._replace(exempt_from_rev=max(self.exempt_from_rev, below))
 
 
-class ExpiringSet:
-    """A set of names, each of which expires at a boot clock time."""
+class ExpiringSet[T]:
+    """A set of names, each of which expires at a boot clock time and may have a value."""
 
     def __init__(self) -> None:
         self.expires_us: dict[str, int] = {}
+        self.values: dict[str, T] = {}
         self._buckets: dict[int, list[str]] = {}
 
     def add(self, name: str, until_us: int) -> None:
@@ -62,20 +62,20 @@ class ExpiringSet:
         if current_us // _BUCKET_US != bucket:
             self._buckets.setdefault(bucket, []).append(name)
 
-    def sweep(self, expired_before_us: int) -> list[str]:
-        """Removes and returns a batch of names from the buckets that have fully expired."""
-        removed: list[str] = []
+    def sweep(self, expired_before_us: int) -> None:
+        """Removes a batch of names from the buckets that have fully expired."""
+        removed = 0
         for bucket in sorted(key for key in self._buckets if key < expired_before_us // _BUCKET_US):
             names = self._buckets[bucket]
-            while names and len(removed) < SWEEP_BATCH_SIZE:
+            while names and removed < SWEEP_BATCH_SIZE:
                 name = names.pop()
                 if self.expires_us.get(name, expired_before_us) < expired_before_us:
                     del self.expires_us[name]
-                    removed.append(name)
+                    self.values.pop(name, None)
+                    removed += 1
             if names:
                 break
             del self._buckets[bucket]
-        return removed
 
 
 class Revocations:
@@ -90,28 +90,23 @@ class Revocations:
         self._reset()
 
     def _reset(self) -> None:
-        self._sessions = ExpiringSet()
-        self._changed = ExpiringSet()
-        self._users = ExpiringSet()
-        self._applications = ExpiringSet()
-        self._application_cutoffs: dict[str, int] = {}
-        self._changes: dict[str, int] = {}
-        self._cutoffs: dict[str, Cutoff] = {}
+        self._sessions = ExpiringSet[None]()
+        self._changed = ExpiringSet[int]()
+        self._users = ExpiringSet[Cutoff]()
+        self._applications = ExpiringSet[int]()
+        self._sets = (self._sessions, self._changed, self._users, self._applications)
         self._global_cutoff = 0
         self._global_cutoff_until_us = 0
         self._withdrawn_kids: dict[str, int] = {}
 
     def __len__(self) -> int:
-        names = len(self._sessions.expires_us) + len(self._changed.expires_us) + len(self._users.expires_us)
-        return names + len(self._applications.expires_us) + len(self._withdrawn_kids) + (self._global_cutoff > 0)
+        return sum(len(each.expires_us) for each in self._sets) + len(self._withdrawn_kids) + (self._global_cutoff > 0)
 
     def count(self, expired_before_us: int) -> int:
         """Counts the unexpired revocations."""
-        sets = self._sessions, self._changed, self._users, self._applications
-        tables = [self._withdrawn_kids, *(names.expires_us for names in sets)]
-        return sum(end > expired_before_us for table in tables for end in table.values()) + (
-            self._global_cutoff_until_us > expired_before_us
-        )
+        ends = [end for names in self._sets for end in names.expires_us.values()]
+        ends += [*self._withdrawn_kids.values(), self._global_cutoff_until_us]
+        return sum(end > expired_before_us for end in ends)
 
     def has_capacity_for(self, count: int) -> bool:
         return len(self) + count <= self._capacity
@@ -124,15 +119,13 @@ class Revocations:
         until_us = now_us + retention_ms * 1001  # Allow for a fast local clock.
         if scope == "session":
             self._sessions.add(name, until_us)
-        elif scope == "change":
-            self._changed.add(name, until_us)
-            self._changes[name] = max(below, self._changes.get(name, 0))
+        elif scope in ("change", "application"):
+            names = self._changed if scope == "change" else self._applications
+            names.add(name, until_us)
+            names.values[name] = max(below, names.values.get(name, 0))
         elif scope == "user":
             self._users.add(name, until_us)
-            self._cutoffs[name] = self._cutoffs.get(name, Cutoff(0, None, 0)).merge(below, exempt_session)
-        elif scope == "application":
-            self._applications.add(name, until_us)
-            self._application_cutoffs[name] = max(below, self._application_cutoffs.get(name, 0))
+            self._users.values[name] = self._users.values.get(name, Cutoff(0, None, 0)).merge(below, exempt_session)
         elif scope == "key":
             self._withdrawn_kids[name] = max(until_us, self._withdrawn_kids.get(name, 0))
         else:
@@ -147,15 +140,15 @@ class Revocations:
         """Returns the error code if a revocation covers these claims."""
         if claims.kid in self._withdrawn_kids:
             return "token_invalid"
-        cutoff = self._cutoffs.get(claims.user_id)
+        cutoff = self._users.values.get(claims.user_id)
         if (
             claims.session_id in self._sessions.expires_us
             or claims.rev < self._global_cutoff
-            or claims.rev < self._application_cutoffs.get(claims.all.get("client_id", ""), 0)
+            or claims.rev < self._applications.values.get(claims.all.get("client_id", ""), 0)
             or (cutoff is not None and cutoff.covers(claims.session_id, claims.rev))
         ):
             return "session_revoked"
-        if claims.change < self._changes.get(claims.session_id, 0):
+        if claims.change < self._changed.values.get(claims.session_id, 0):
             return "session_changed"
         return None
 
@@ -166,17 +159,11 @@ class Revocations:
         """
         size_before = len(self)
         self.swept_us = now_us
-        self._sessions.sweep(expired_before_us)
-        for name in self._changed.sweep(expired_before_us):
-            self._changes.pop(name, None)
-        for name in self._users.sweep(expired_before_us):
-            self._cutoffs.pop(name, None)
-        for name in self._applications.sweep(expired_before_us):
-            self._application_cutoffs.pop(name, None)
-        for kid in [
-            kid for kid, end_us in self._withdrawn_kids.items() if end_us < expired_before_us and kid not in published
-        ]:
-            del self._withdrawn_kids[kid]
+        for names in self._sets:
+            names.sweep(expired_before_us)
+        for kid in self._withdrawn_kids.keys() - published:
+            if self._withdrawn_kids[kid] < expired_before_us:
+                del self._withdrawn_kids[kid]
         if self._global_cutoff_until_us < expired_before_us:
             self._global_cutoff = self._global_cutoff_until_us = 0
         return len(self) < size_before

@@ -1,7 +1,8 @@
 """Parses the JSON in JWTs, key sets, and messages, and rejects input that parsers could interpret differently."""
 
 import json
-from typing import Any
+import math
+from typing import Any, TypeGuard
 
 INTEGER_MAX = 1 << 53
 """The largest integer that all JSON parsers agree on."""
@@ -30,6 +31,11 @@ def read_object(text: bytes | str, depth_max: int) -> dict[str, Any]:
     return value
 
 
+def is_integer(value: object) -> TypeGuard[int]:
+    """Whether the value is a whole number from 0 to :data:`INTEGER_MAX`. A bool is not."""
+    return type(value) is int and 0 <= value <= INTEGER_MAX
+
+
 def _object(fields: list[tuple[str, Any]]) -> dict[str, Any]:
     value = dict(fields)
     if len(value) != len(fields):
@@ -42,14 +48,9 @@ def _integer(digits: str) -> int | float:
 
 
 def _float(digits: str) -> float:
-    number = float(digits)
-    if number in (float("inf"), float("-inf")):
+    if not math.isfinite(number := float(digits)):
         raise NotStrictError
     return number
-
-
-def _reject_constant(_constant: str) -> float:
-    raise NotStrictError
 
 
 def _is_within_depth(value: dict[str, Any] | list[Any], depth_max: int) -> bool:
@@ -62,6 +63,4 @@ def _is_within_depth(value: dict[str, Any] | list[Any], depth_max: int) -> bool:
     return True
 
 
-_DECODER = json.JSONDecoder(
-    object_pairs_hook=_object, parse_int=_integer, parse_float=_float, parse_constant=_reject_constant, strict=True
-)
+_DECODER = json.JSONDecoder(object_pairs_hook=_object, parse_int=_integer, parse_float=_float, parse_constant=_float)

@@ -115,15 +115,13 @@ class Tracker:
         """Prepares to load the list from its first page."""
         while self.core.sweep(now):
             pass
-        self._list_cluster = None
-        self.cursor = None
+        self._list_cluster = self.cursor = None
         self.is_full = False
 
     def read_list(self, body: bytes, now: Reading) -> bool:
         """Processes a page and returns whether the list is complete. After an error, restart from the first page."""
         list_cluster = self._list_cluster
-        self._list_cluster = None
-        self.cursor = None
+        self._list_cluster = self.cursor = None
         message = Message(body)
         freshness = message.freshness_fields()
         position = message.position()
@@ -178,9 +176,7 @@ class Tracker:
         stream = self.stream
         if stream is None or not self.has_complete_list:
             return False
-        return (
-            stream.pending_index > stream.acked or stream.anchored_at is None or stream.anchored_at.jumps != now.jumps
-        )
+        return stream.pending_index > stream.acked or not (stream.anchored_at and stream.anchored_at.jumps == now.jumps)
 
     def forget_position(self) -> None:
         """Forces a reload of the list, for example after a node rejects the position."""
@@ -276,10 +272,8 @@ class Tracker:
             raise FeedError("a resync is from a different cluster")
         self.core.allow_time_reset()
         self._pending_nonces.clear()
-        self.position = None
-        self._list_cluster = None
-        self.cursor = None
-        self.has_complete_list = False
+        self.forget_position()
+        self._list_cluster = self.cursor = None
         self._min_list_index = max(position.index, self._min_list_index)
 
     def _set_position(self, position: Position) -> None:
@@ -293,10 +287,8 @@ class Tracker:
         if previous in (None, cluster):
             return
         self.core.clear()
-        self.position = None
-        self._list_cluster = None
-        self.cursor = None
-        self.has_complete_list = False
+        self.forget_position()
+        self._list_cluster = self.cursor = None
         self.is_full = False
         self._min_list_index = 0
         self.watches.end_all("session_revoked")

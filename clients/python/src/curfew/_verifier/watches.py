@@ -1,5 +1,6 @@
 """Notifies a service when an accepted JWT's session is revoked, for example to close a WebSocket."""
 
+import itertools
 import threading
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
@@ -28,21 +29,20 @@ class Watches:
     def __init__(self, core: Core) -> None:
         self._core = core
         self._lock = threading.Lock()
-        self._next_id = 0
+        self._ids = itertools.count()
         self._watches: dict[int, Watch] = {}
-        self._by_session: dict[str, set[int]] = {}
-        self._by_user: dict[str, set[int]] = {}
+        self._by_name: dict[tuple[str, str], set[int]] = {}
+        """The watches of each session and each user, by the scope and name of a revocation."""
         self._ended: list[tuple[Watch, str]] = []
 
     def add(self, session: VerifiedSession, callback: Callable[[str], object]) -> Callable[[], None]:
         """Adds a watch and returns its cancel function. The caller must then run the :meth:`take_ended` callbacks."""
         claims = claims_of(session)
         with self._lock:
-            watch_id = self._next_id
-            self._next_id += 1
+            watch_id = next(self._ids)
             self._watches[watch_id] = Watch(claims, callback)
-            self._by_session.setdefault(session.session_id, set()).add(watch_id)
-            self._by_user.setdefault(session.user_id, set()).add(watch_id)
+            for name in (("session", session.session_id), ("user", session.user_id)):
+                self._by_name.setdefault(name, set()).add(watch_id)
             # Check after registering, so that a concurrent revocation can't be missed.
             self._end_if_revoked([watch_id])
             if watch_id in self._watches and session.kid not in self._core.keys:
@@ -52,13 +52,9 @@ class Watches:
     def end_revoked(self, revocations: Iterable[Revocation]) -> None:
         """Ends the watches that these revocations cover. The revocations must already be stored."""
         with self._lock:
-            if not self._watches:
-                return
-            for revocation in revocations:
-                if revocation.scope == "session":
-                    self._end_if_revoked(self._by_session.get(revocation.name, ()))
-                elif revocation.scope == "user":
-                    self._end_if_revoked(self._by_user.get(revocation.name, ()))
+            for revocation in revocations if self._watches else ():
+                if revocation.scope in ("session", "user"):
+                    self._end_if_revoked(self._by_name.get((revocation.scope, revocation.name), ()))
                 elif revocation.scope != "change":
                     self._end_if_revoked(self._watches)
 
@@ -66,10 +62,8 @@ class Watches:
         """Ends watches on expired JWTs, because a list loaded after a gap may no longer include their revocations."""
         now_ms = self._core.now_ms(now)
         with self._lock:
-            for watch_id in [
-                watch_id for watch_id, watch in self._watches.items() if watch.claims.not_after_ms <= now_ms
-            ]:
-                self._ended.append((self._take(watch_id), "token_invalid"))
+            expired = [watch_id for watch_id, watch in self._watches.items() if watch.claims.not_after_ms <= now_ms]
+            self._ended.extend((self._take(watch_id), "token_invalid") for watch_id in expired)
 
     def end_all(self, code: str) -> None:
         with self._lock:
@@ -96,10 +90,10 @@ class Watches:
 
     def _take(self, watch_id: int) -> Watch:
         watch = self._watches.pop(watch_id)
-        for index, name in ((self._by_session, watch.claims.session_id), (self._by_user, watch.claims.user_id)):
-            index[name].discard(watch_id)
-            if not index[name]:
-                del index[name]
+        for name in (("session", watch.claims.session_id), ("user", watch.claims.user_id)):
+            self._by_name[name].discard(watch_id)
+            if not self._by_name[name]:
+                del self._by_name[name]
         return watch
 
     def _cancel(self, watch_id: int) -> None:

@@ -12,8 +12,7 @@ from django.contrib.sessions.exceptions import SessionInterrupted
 from django.http import HttpRequest
 from django.utils.asyncio import async_unsafe
 
-from ..errors import Unavailable
-from ..settings import settings_error
+from ..errors import Unavailable, settings_error
 from ..web import AsyncSession, LoginState
 from ..web.data import Changes, DataStore
 from ..web.nodes import BlockingNodes, Nodes

@@ -9,7 +9,7 @@ from django.core.signals import setting_changed
 from django.dispatch import receiver
 from django.utils.module_loading import import_string
 
-from ..settings import settings_error
+from ..errors import settings_error
 from ..web import Web
 from ..web.state import Anonymous
 

@@ -65,9 +65,7 @@ def current_exchange() -> Exchange | None:
 class SessionStore(SessionBase):
     """Stores a session in Curfew. Saving a user creates a login, and flushing or removing the user revokes it."""
 
-    def __init__(self, session_key: str | None = None) -> None:
-        super().__init__(session_key)
-        self._is_new_key = False
+    _is_new_key = False
 
     @functools.cached_property
     def record(self) -> Record | None:
@@ -219,6 +217,8 @@ class SessionStore(SessionBase):
         reject_unknown("login", options, LOGIN_OPTIONS - {"remember", "rotation"})
         if actor and str(actor["user_id"]) != user_id:  # Without a previous login of the actor, the login fails.
             staff = previous.with_new_token(previous.owner).identity if previous else None
+            # An impersonation must not evict the user's own sessions.
+            options = {name: value for name, value in options.items() if not name.startswith("sessions_per_user_")}
             options["actor"], options["remember"], previous = {"reason": actor["reason"]}, True, None
         session = _session(self._exchange, staff)
         fields = run(session.login_fields(options, {"idle_timeout_seconds": self._age()}))

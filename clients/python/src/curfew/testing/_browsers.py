@@ -5,7 +5,8 @@ import time
 from typing import Any
 
 from ..errors import RequestRefused
-from .store import Record, Store, parse_timestamp
+from ..web.memory import parse_time
+from .store import Record, Store
 
 TRANSIT_SECONDS = 60
 
@@ -36,16 +37,12 @@ class Browsers:
         self.check(browser_id)
         sessions = self._sessions(browser_id)
         logins = [record for record in sessions if record.session["user_id"] is not None]
-        recent = [
-            record for record in logins if time.time() - parse_timestamp(record.session["started_at"]) < TRANSIT_SECONDS
-        ]
+        recent = [each for each in logins if time.time() - parse_time(each.session["started_at"]) < TRANSIT_SECONDS]
         if session["user_id"] is None and recent:
             raise RequestRefused("this browser has just logged in", code="browser_logged_in", status=409)
         if session["user_id"] is None or "actor" in session:
             return [], None
-        repeated = [
-            record for record in recent if not has_active_token and record.session["user_id"] == session["user_id"]
-        ]
+        repeated = [each for each in recent if not has_active_token and each.session["user_id"] == session["user_id"]]
         usable = [record for record in (*repeated, *logins)[:1] if _methods(record.session) <= _methods(session)]
         replaced = [record for record in sessions if record not in repeated]
         return replaced, self.anonymous(browser_id) or next(iter(usable), None)

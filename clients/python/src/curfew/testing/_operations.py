@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 
 from .._request_scope import current_scope
 from ..errors import RequestRefused
-from .store import parse_timestamp
+from ..web.memory import parse_time
 
 
 class Operation(NamedTuple):
@@ -43,5 +43,5 @@ def matches(selector: Mapping[str, Any], session: Mapping[str, Any]) -> bool:
     """Ignores ``except_session_id``."""
     has_tag = "tag" not in selector or selector["tag"] in session.get("tags", ())
     cutoff = selector.get("issued_before")
-    is_older = cutoff is None or parse_timestamp(session["started_at"]) < parse_timestamp(cutoff)
+    is_older = cutoff is None or parse_time(session["started_at"]) < parse_time(cutoff)
     return has_tag and is_older and selector.get("user_id", session["user_id"]) == session["user_id"]

@@ -20,12 +20,13 @@ from ..web.cookie import is_refresh_token
 from ..web.data import encode_value
 from ..web.guard import Guard
 from ..web.identity import REPLACED
+from ..web.memory import parse_time
 from ..web.responses import StepUpNeeded
 from ._browsers import Browsers
 from ._operations import Operations, matches
-from .feeds import ISSUER, confirmation, encode
+from .feeds import ISSUER, confirmation
 from .rotation import TokenReused
-from .store import EVICTED, SESSION_TTL_SECONDS, Record, Store, default_audience, parse_timestamp, timestamp
+from .store import EVICTED, SESSION_TTL_SECONDS, Record, Store, default_audience, timestamp
 
 RESERVED_CLAIMS = re.compile(
     "acr|act|amr|aud|auth_time|azp|client_id|cnf|curfew_acr_times|curfew_change|curfew_tags|events|exp|iat|iss|jti|"
@@ -34,7 +35,6 @@ RESERVED_CLAIMS = re.compile(
 UNSUPPORTED_FIELDS = frozenset({"application", "audience", "provider"})
 """Fields that nodes accept. This list only tells them apart from misspellings."""
 IMPERSONATION_TTL_SECONDS = 3600
-_OBJECTS = ("claims", "attributes")
 _LIMITS = frozenset({"idle_timeout_seconds", "max_age_seconds"})
 TAGS_MAX = 16
 TAG_MAX_BYTES = 128
@@ -113,10 +113,8 @@ class Routes:
         if "visitor_token" in members and not ("user_id" in members and may_combine):
             raise _invalid_field("visitor_token requires user_id, and inherit_data with replaces_token")
         limit = members.get("sessions_per_user_max")
-        if limit is not None and (
-            type(limit) is not int or limit < 1 or "user_id" not in members or "actor" in members
-        ):
-            raise _invalid_field("sessions_per_user_max must be at least 1, with user_id and no actor")
+        if limit is not None and ("user_id" not in members or "actor" in members):
+            raise _invalid_field("sessions_per_user_max requires user_id and excludes actor")
         limit_tag = members.get("sessions_per_user_tag")
         if limit_tag is not None and limit_tag not in members.get("tags", ()):
             raise _invalid_field("sessions_per_user_tag must be in tags")
@@ -127,15 +125,15 @@ class Routes:
             raise _problem(400, "session_data_too_large", "data exceeds session_data_max_bytes")
         if "user_id" not in members and not browser_id:
             ttl_seconds = min(ttl_seconds, ANONYMOUS_TTL_SECONDS)
+        if "actor" in members:
+            ttl_seconds = min(ttl_seconds, IMPERSONATION_TTL_SECONDS)
         self._release_token(members.get("session_token"))
         now = timestamp()
         session = {
-            "session_id": f"ses_{encode(secrets.token_bytes(16))}",
+            "session_id": f"ses_{secrets.token_urlsafe(16)}",
             "user_id": members.get("user_id"),
             "started_at": now,
-            "expires_at": timestamp(
-                min(ttl_seconds, IMPERSONATION_TTL_SECONDS) if "actor" in members else ttl_seconds, now
-            ),
+            "expires_at": timestamp(ttl_seconds, now),
             "attributes": members.get("attributes", {}),
             "factors": [_factor(factor) for factor in members.get("factors", ())],
             "claims": members.get("claims", {}),
@@ -344,7 +342,7 @@ class Routes:
         return {
             **{name: session[name] for name in session.keys() & {"session_id", "provisional_user_id"}},
             **{name: value for name, value in session["attributes"].items() if name == "cookie_lifetime"},
-            "expires_in_seconds": math.ceil(parse_timestamp(session["expires_at"]) - time.time()),
+            "expires_in_seconds": math.ceil(parse_time(session["expires_at"]) - time.time()),
             "values": _parse_entries(record.data),
         }
 
@@ -418,14 +416,9 @@ class Routes:
         if bool(fields.get("others")) == ("session_id" in fields):
             raise _invalid_field("send either session_id, or others set to true")
         if "session_id" in fields:
-            return self.store.end(
-                [each for each in records if each.session["session_id"] == fields["session_id"]], reason
-            )
+            return self.store.end([each for each in records if each is self.store.find(fields)], reason)
         selector = {"user_id": records[0].session["user_id"], "except_session_id": records[0].session["session_id"]}
         return self._revoke(request._replace(members={**fields, **selector, "reason": reason}))
-
-    def _metadata(self, _: RouteRequest) -> Any:
-        return {"issuer": ISSUER}
 
     def _devices_of(self, request: RouteRequest) -> list[Record]:
         """Returns the caller's session, and then the user's others, newest first."""
@@ -439,7 +432,7 @@ class Routes:
         if record.session["user_id"] is None or record.is_provisional:
             return {"session": record.to_json() | {"user_id": None}}
         jwt = jwt or self.store.sign(record, request.audience)
-        seconds = (self.store.feeds.read(jwt) or {})["exp"] - parse_timestamp(timestamp())
+        seconds = (self.store.feeds.read(jwt) or {})["exp"] - parse_time(timestamp())
         return {"session": record.to_json(), "session_jwt": jwt, "jwt_expires_at": timestamp(seconds)}
 
     def _find_session(self, credential: dict[str, Any], status: int = 404) -> Record:
@@ -492,7 +485,7 @@ _NESTED_FIELDS = {
     "actor": f"{_CREDENTIAL} session_id reason",
     "data_changes": "clear remove set",
 }
-_ROUTES = {
+_ROUTES: dict[str, tuple[Any, str]] = {
     "POST /v1/sessions": (Routes._start, _LOGIN_FIELDS),
     "POST /v1/sessions/authenticate": (Routes._authenticate, _AUTHENTICATE_FIELDS),
     "POST /v1/sessions/data": (Routes._change_keys, f"{_CREDENTIAL} browser_id expect clear remove set"),
@@ -510,7 +503,7 @@ _ROUTES = {
     "GET /v1/users/([^/]+)/sessions": (Routes._list, "status limit cursor consistency"),
     "GET /v1/devices": (Routes._devices, "limit consistency"),
     "POST /v1/devices/end": (Routes._end_devices, "session_id others replace_token"),
-    "GET /.well-known/openid-configuration": (Routes._metadata, ""),
+    "GET /.well-known/openid-configuration": (lambda *_: {"issuer": ISSUER}, ""),
 }
 """Each route's handler, and the query parameters and body fields that it implements.
 
@@ -521,9 +514,8 @@ The fake refuses all others, because a test that relied on an ignored field coul
 def _require_active(record: Record) -> Record:
     if not record.is_active:
         replaced = record.session.get("revoked", {}).get("reason") == REPLACED
-        raise _problem(
-            401, f"session_{record.status}", "the session has ended", replaced=replaced, ended=record.ended()
-        )
+        code = f"session_{record.status}"
+        raise _problem(401, code, "the session has ended", replaced=replaced, ended=record.ended())
     return record
 
 
@@ -548,7 +540,7 @@ def _check_size(data: bytes) -> bytes:
 
 
 def _check_objects(fields: dict[str, Any]) -> dict[str, Any]:
-    for name in _OBJECTS:
+    for name in ("claims", "attributes"):
         if len(encode_value(fields.get(name)).encode()) > OBJECT_MAX_BYTES:
             raise _problem(400, f"{name}_too_large", f"{name} may have at most {OBJECT_MAX_BYTES} bytes as JSON")
     return fields
@@ -606,7 +598,7 @@ def _validate_fields(fields: dict[str, Any], implemented: str) -> None:
     tags = fields.get("tags", [])
     if not (isinstance(tags, list) and all(map(_is_text, tags)) and len(set(tags)) <= TAGS_MAX):
         raise _invalid_field(f"tags must be at most {TAGS_MAX} strings of 1 to {TAG_MAX_BYTES} bytes")
-    for name in fields.keys() & {*_LIMITS, "ttl_seconds", "extend_seconds"}:
+    for name in fields.keys() & {*_LIMITS, "ttl_seconds", "extend_seconds", "sessions_per_user_max"}:
         if type(fields[name]) is not int or fields[name] < 1:
             raise _invalid_field(f"{name} must be at least 1")
     for name in filter(RESERVED_CLAIMS.fullmatch, fields.get("claims", ())):

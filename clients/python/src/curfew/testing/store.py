@@ -13,6 +13,7 @@ from typing import Any
 
 from .._verifier.messages import Revocation
 from ..web.identity import DEFAULT_TOUCH_INTERVAL_SECONDS
+from ..web.memory import parse_time
 from .feeds import ISSUER, Feeds, encode
 from .rotation import Rotation
 
@@ -52,8 +53,8 @@ class Record:
 
     def issue_token(self, custom_token: str | None = None) -> None:
         """Replaces the session token, or the refresh token if the session rotates."""
-        self.rotation = Rotation(parse_timestamp(self.session["started_at"])) if self.session["rotation"] else None
-        self.token = self.rotation.first_token if self.rotation else custom_token or new_token()
+        self.rotation = Rotation(parse_time(self.session["started_at"])) if self.session["rotation"] else None
+        self.token = self.rotation.first_token if self.rotation else custom_token or f"cft_{secrets.token_urlsafe(32)}"
 
     def apply_limits(self, fields: dict[str, Any]) -> None:
         """Lowers the limits that ``fields`` specifies, and recomputes when the session expires."""
@@ -62,18 +63,15 @@ class Record:
         if (idle := fields.get("idle_timeout_seconds")) and idle < previous:
             # Not every use is reported, so assume the latest possible one that doesn't postpone the deadline.
             unreported = min(previous / 10, DEFAULT_TOUCH_INTERVAL_SECONDS) + JWT_TTL_SECONDS
-            session["last_seen_at"] = min(
-                timestamp(), timestamp(min(unreported, previous - idle), session["last_seen_at"])
-            )
+            latest_use = timestamp(min(unreported, previous - idle), session["last_seen_at"])
+            session["last_seen_at"] = min(timestamp(), latest_use)
             session["idle_expires_at"] = timestamp(idle, session["last_seen_at"])
             self.idle_timeout_seconds = idle
         if age := fields.get("max_age_seconds"):
             session["max_age_seconds"] = min(age, session.get("max_age_seconds", age))
         session["expires_at"] = self.ttl_ends_at
         if "max_age_seconds" in session:
-            newest = max(
-                (factor["at"] for factor in session["factors"]), key=parse_timestamp, default=session["started_at"]
-            )
+            newest = max([factor["at"] for factor in session["factors"]] or [session["started_at"]], key=parse_time)
             session["expires_at"] = min(self.ttl_ends_at, timestamp(session["max_age_seconds"], newest))
 
     def token_field(self) -> dict[str, str]:
@@ -89,12 +87,12 @@ class Record:
         """``active``, ``expired`` or ``revoked``."""
         if "revoked" in self.session:
             return "revoked"
-        deadlines = (self.session["expires_at"], self.session["idle_expires_at"])
-        return (
-            "expired"
-            if any(deadline and parse_timestamp(deadline) <= time.time() for deadline in deadlines)
-            else "active"
-        )
+        return "expired" if parse_time(self.deadline) <= time.time() else "active"
+
+    @property
+    def deadline(self) -> Any:
+        """When the session expires, unless it is used again."""
+        return min(filter(None, (self.session["expires_at"], self.session["idle_expires_at"])))
 
     @property
     def is_active(self) -> bool:
@@ -108,12 +106,11 @@ class Record:
     def ended(self) -> dict[str, Any]:
         """Describes the end of the session, for a rejection."""
         session, revoked = self.session, self.session.get("revoked", {})
-        expired_at = min(filter(None, (session["expires_at"], session["idle_expires_at"])))
-        cause = "absolute" if expired_at == session["expires_at"] else "idle"
+        cause = "absolute" if self.deadline == session["expires_at"] else "idle"
         if revoked:
             cause = "limit_eviction" if revoked["reason"] == EVICTED else "revoked"
         ids = {name: session[name] for name in ("session_id", "user_id")}
-        return {**ids, "at": revoked.get("at", expired_at), "cause": cause, "reason": revoked.get("reason")}
+        return {**ids, "at": revoked.get("at", self.deadline), "cause": cause, "reason": revoked.get("reason")}
 
     @property
     def is_provisional(self) -> bool:
@@ -130,13 +127,13 @@ class Record:
         newest: dict[str, int] = {}
         for factor in self.session["factors"]:
             method = "otp" if factor["method"] in ("totp", "hotp") else factor["method"]
-            newest[method] = max(newest.get(method, 0), int(parse_timestamp(factor["at"])))
+            newest[method] = max(newest.get(method, 0), int(parse_time(factor["at"])))
         times: dict[str, int] = {}
         for level, combinations in LEVELS.items():
             sets = [methods for text in combinations if (methods := set(text.split())) <= newest.keys()]
             if reached := [*times.values(), *(min(newest[name] for name in each - AGELESS_METHODS) for each in sets)]:
                 times[level] = max(reached)
-        times["aal1"] = max(newest.values(), default=int(parse_timestamp(self.session["started_at"])))
+        times["aal1"] = max(newest.values(), default=int(parse_time(self.session["started_at"])))
         acr, auth_time = next(iter(times.items()))
         newer = {level: at for level, at in times.items() if at > auth_time}
         amr = list(dict.fromkeys(factor["method"] for factor in self.session["factors"]))
@@ -172,7 +169,6 @@ class Store:
         """Signs a JWT for the given audience, or for all known audiences."""
         session = record.session
         now = int(time.time())
-        deadline = min(filter(None, (session["expires_at"], session["idle_expires_at"])))
         default_audiences = [audience] if audience else sorted({default_audience(), *self.feeds.audiences})
         audiences = session["audience"] if record.has_audience else default_audiences
         claims = {
@@ -186,7 +182,7 @@ class Store:
             "aud": audiences[0] if len(audiences) == 1 else audiences,
             "client_id": "stand-in",
             "iat": now - 1,
-            "exp": min(now + JWT_TTL_SECONDS, max(int(parse_timestamp(deadline)), now)),
+            "exp": min(now + JWT_TTL_SECONDS, max(int(parse_time(record.deadline)), now)),
             "jti": secrets.token_urlsafe(16),
             "sid": session["session_id"],
             "rev": record.rev,
@@ -227,10 +223,8 @@ class Store:
         return record.token_field()
 
     def _end_impersonations(self, staff: Record) -> None:
-        session_id = staff.session["session_id"]
-        records = [
-            each for each in self.records.values() if each.session.get("actor", {}).get("session_id") == session_id
-        ]
+        own_id = staff.session["session_id"]
+        records = [each for each in self.records.values() if each.session.get("actor", {}).get("session_id") == own_id]
         self.end(records, "the session of the actor has ended")
 
 
@@ -243,17 +237,7 @@ def default_audience() -> str:
     return os.environ.get("CURFEW_AUDIENCE") or "curfew"
 
 
-def new_token() -> str:
-    """Generates a session token."""
-    return f"cft_{encode(secrets.token_bytes(32))}"
-
-
 def timestamp(after_seconds: float = 0, since: str | None = None) -> str:
     """Formats a timestamp as a node would."""
-    instant = datetime.fromtimestamp((time.time() if since is None else parse_timestamp(since)) + after_seconds, UTC)
+    instant = datetime.fromtimestamp((time.time() if since is None else parse_time(since)) + after_seconds, UTC)
     return instant.isoformat(timespec="milliseconds").replace("+00:00", "Z")
-
-
-def parse_timestamp(text: str) -> float:
-    """Parses an RFC 3339 timestamp into Unix seconds."""
-    return datetime.fromisoformat(text).timestamp()

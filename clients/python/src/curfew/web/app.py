@@ -11,8 +11,8 @@ from typing import Unpack, cast
 from .. import _process
 from .._circuit_breaker import CircuitBreaker
 from ..client import AsyncClient, Client
-from ..errors import CurfewError, LoginRequired, Unavailable
-from ..settings import Settings, SettingsOptions, settings_error
+from ..errors import CurfewError, LoginRequired, Unavailable, settings_error
+from ..settings import Settings, SettingsOptions
 from ..verifier import FeedlessVerifier, LazyVerifier, decode_unverified
 from .connection import TruncationWarning
 from .cookie import SessionCookie, is_session_token

@@ -12,7 +12,7 @@ from typing import Any, Self, cast
 
 lazy import flask
 
-from ..settings import settings_error
+from ..errors import settings_error
 from .request import WebRequest
 from .session import SessionAttributes
 from .state import LoginState
@@ -104,9 +104,8 @@ def check_flask() -> None:
     """Tests both default key formats of ``cached``."""
     for has_query in (False, True):
         with _CacheCheck("Flask-Caching") as check:
-            cache = sys.modules["flask_caching"].Cache(
-                app := flask.Flask(__name__), config={"CACHE_TYPE": "SimpleCache"}
-            )
+            app = flask.Flask(__name__)
+            cache = sys.modules["flask_caching"].Cache(app, config={"CACHE_TYPE": "SimpleCache"})
             view = cache.cached(query_string=has_query)(lambda: check.render(flask.request.path, flask.g.curfew))
             patch_flask(app)
             for path in check.paths:
@@ -115,16 +114,12 @@ def check_flask() -> None:
                     view()
 
 
-class _NoStore:
-    async def set(self, *_: object, **__: object) -> None:
-        pass
-
-
 @functools.cache
 def patch_litestar() -> None:
-    """The cache's filter runs before a stream reads the session, so this intercepts the store lookup instead."""
+    """The cache's filter runs before a stream reads the session, so this swaps in a throwaway store instead."""
     try:
         from litestar.middleware.response_cache import ResponseCacheMiddleware
+        from litestar.stores.memory import MemoryStore
     except ImportError:
         return  # `check_litestar` reports it.
 
@@ -135,7 +130,7 @@ def patch_litestar() -> None:
             get_store = cache.config.get_store_from_app
             cache = copy.copy(cache)
             cache.config = copy.copy(cache.config)
-            cache.config.get_store_from_app = lambda app: _NoStore() if session.state.was_read else get_store(app)
+            cache.config.get_store_from_app = lambda app: MemoryStore() if session.state.was_read else get_store(app)
         await serve(cache, scope, receive, send)
 
     cast("Any", ResponseCacheMiddleware).__call__ = serve_with_session

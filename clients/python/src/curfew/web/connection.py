@@ -12,11 +12,10 @@ import socket
 import struct
 import sys
 from collections.abc import Iterator, Mapping
-from types import FrameType
 from typing import Any
 
 from .nodes import log
-from .request import HTTP_1_0, WebRequest
+from .request import HTTP_1_0, WEBSOCKET, WebRequest
 
 _NO_LINGER = struct.pack("ii", 1, 0)
 _INTROSPECTION_ERRORS = (AttributeError, KeyError, OSError, ValueError)
@@ -36,7 +35,7 @@ class TruncationWarning:
         checked, source = self._checked_versions, request.connection
         if checked is not None and request.http_version not in checked and source:
             checked.add(request.http_version)
-            if not (_can_abort_wsgi if "REQUEST_METHOD" in source else _can_abort_asgi)(source):
+            if not _can_abort(request, source):
                 self._warn("the SDK cannot find a TCP connection to reset under this server")
 
     def _warn(self, cause: str) -> None:
@@ -51,31 +50,21 @@ def reset(request: WebRequest) -> None:
         (_reset_wsgi if "REQUEST_METHOD" in source else _reset_asgi)(source)
 
 
-def _can_abort_wsgi(environ: Mapping[str, Any]) -> bool:
+def _can_abort(request: WebRequest, source: Mapping[str, Any]) -> bool:
     """Whether the client could detect an aborted download."""
-    if environ.get("SERVER_PROTOCOL", "").removeprefix("HTTP/") not in HTTP_1_0 and "uwsgi.version" not in environ:
+    if request.method == WEBSOCKET or not (request.http_version in HTTP_1_0 or "uwsgi.version" in source):
         return True
     try:
-        descriptor = _descriptor(environ)
-        is_blocking = os.get_blocking(descriptor)
-        with socket.socket(fileno=os.dup(descriptor)) as connection:
-            os.set_blocking(descriptor, is_blocking)  # Sockets with gevent or a timeout change the mode.
-            return os.name == "posix" and connection.family in _TCP
-    except _INTROSPECTION_ERRORS:
-        return False
-
-
-def _can_abort_asgi(scope: Mapping[str, Any]) -> bool:
-    """Whether the client could detect an aborted download."""
-    if scope["type"] != "http" or scope.get("http_version") not in HTTP_1_0:
-        return True
-    with contextlib.suppress(*_INTROSPECTION_ERRORS):
-        if any(_daphne_requests(scope)):
-            return bool(scope["client"])
-    try:
-        return any(transport.get_extra_info("socket").family in _TCP for transport in _transports(scope))
+        if "REQUEST_METHOD" in source:
+            is_blocking = os.get_blocking(descriptor := _descriptor(source))
+            with socket.socket(fileno=os.dup(descriptor)) as connection:
+                os.set_blocking(descriptor, is_blocking)  # Sockets with gevent or a timeout change the mode.
+                return os.name == "posix" and connection.family in _TCP
+        if "daphne.server" in sys.modules and any(_daphne_requests(source)):
+            return bool(request.client)
+        return any(transport.get_extra_info("socket").family in _TCP for transport in _transports(source))
     except RuntimeError:  # Django runs this middleware in a thread, from which no task is visible.
-        return bool(scope.get("client"))
+        return bool(request.client)
     except _INTROSPECTION_ERRORS:
         return False
 
@@ -109,22 +98,17 @@ def _reset_asgi(scope: Mapping[str, Any]) -> None:
 
 
 def _transports(scope: Mapping[str, Any]) -> Iterator[Any]:
+    """Finds the transport in the request's task. Each connection has its own ``server`` object."""
     for task in asyncio.all_tasks():
         frame = getattr(task.get_coro(), "cr_frame", None)
-        if frame and (transport := _transport(frame, scope)):
-            yield transport
-
-
-def _transport(frame: FrameType, scope: Mapping[str, Any]) -> Any:
-    """Returns the request's transport if the frame is its task's. Each connection has its own ``server`` object."""
-    if frame.f_code.co_name == "run_asgi":
-        cycle = frame.f_locals["self"]
-        return cycle.transport if scope["server"] and cycle.scope["server"] is scope["server"] else None
-    if frame.f_code.co_name == "_handle" and frame.f_globals["__name__"].startswith("hypercorn."):
-        stream = frame.f_locals["send"].__self__
-        if scope["server"] and stream.scope["server"] is scope["server"]:
-            return stream.send.__self__.send.__self__.writer.transport
-    return None
+        if frame is None or not scope["server"]:
+            continue
+        if frame.f_code.co_name == "run_asgi" and (cycle := frame.f_locals["self"]).scope["server"] is scope["server"]:
+            yield cycle.transport
+        elif frame.f_code.co_name == "_handle" and frame.f_globals["__name__"].startswith("hypercorn."):
+            stream = frame.f_locals["send"].__self__
+            if stream.scope["server"] is scope["server"]:
+                yield stream.send.__self__.send.__self__.writer.transport
 
 
 def _daphne_requests(scope: Mapping[str, Any]) -> Iterator[Any]:

@@ -9,7 +9,7 @@ from collections.abc import Container
 from typing import TypeGuard
 
 from .. import _process
-from ..settings import settings_error
+from ..errors import settings_error
 from ..types import Session
 from .memory import Lifetime, Memory
 from .request import WebRequest

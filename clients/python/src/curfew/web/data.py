@@ -10,12 +10,12 @@ import json
 import random
 import time
 from collections.abc import Callable, Mapping
-from typing import Any, overload
+from typing import Any
 
 from .._calls import Call
 from ..errors import CurfewError, LoginRequired, RequestRefused, Unavailable
 from .memory import Lifetime
-from .nodes import Nodes, Steps, log, run
+from .nodes import Nodes, log
 from .responses import CookieReplaced, cross_site_error
 from .state import Anonymous, Ended, LoggedIn, LoginState, Provisional, blocking, tracked
 
@@ -40,11 +40,7 @@ class AsyncSessionData:
     def __init__(self, store: DataStore) -> None:
         self._store, self.state = store, store.state
 
-    @overload
-    def get(self, key: str) -> Steps[Any]: ...
-    @overload
-    def get[T](self, key: str, default: T) -> Steps[T]: ...
-    @tracked  # type: ignore[misc]
+    @tracked
     async def get(self, key: str, default: Any = None) -> Any:
         """Returns a copy of the value, or ``default`` if there is none."""
         return decode_value((await self._store.read()).get(_check_key(key)), default)
@@ -81,14 +77,7 @@ class SessionData:
     def __init__(self, coroutines: AsyncSessionData) -> None:
         self.coroutines = coroutines
 
-    @overload
-    def get(self, key: str) -> Any: ...
-    @overload
-    def get[T](self, key: str, default: T) -> T: ...
-    def get(self, key: str, default: Any = None) -> Any:
-        """Returns a copy of the value, or ``default`` if there is none."""
-        return run(self.coroutines.get(key, default))
-
+    get = blocking(AsyncSessionData.get)
     set = blocking(AsyncSessionData.set)
     remove = blocking(AsyncSessionData.remove)
     update = blocking(AsyncSessionData.update)
@@ -149,12 +138,10 @@ class DataStore:
 
     def _owner(self) -> tuple[str, str | None]:
         """Returns the field that selects the data, and its value."""
-        match self.state.login:
-            case LoggedIn(token=None, jwt=jwt):
-                return "session_jwt", jwt
-            case LoggedIn(token=token) | Provisional(token=token):
-                return "session_token", token
-        return "browser_id", self.state.cookies.browser_id
+        if token := self.state.login.token:
+            return "session_token", token
+        identity = self.state.identity
+        return ("session_jwt", identity.jwt) if identity else ("browser_id", self.state.cookies.browser_id)
 
     def _cached(self) -> dict[str, str] | None:
         cache = self.state.data  # A stream or a WebSocket must see later changes.

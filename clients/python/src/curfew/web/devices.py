@@ -39,7 +39,7 @@ POLICY = (
 """The ``Content-Security-Policy``, which blocks external resources and framing."""
 
 
-async def devices(session: AsyncSession, body: bytes) -> PlainResponse:
+async def show_devices(session: AsyncSession, body: bytes) -> PlainResponse:
     """Lists the user's devices, or revokes one session (``session_id``) or all other sessions (``others``)."""
     request, token, call = session.state.request, session.require_token(), session.nodes.client.request
     if session.actor is not None:
@@ -80,24 +80,20 @@ def page(devices: list[dict[str, Any]]) -> str:
     """Renders the page, with the current device first."""
     devices = sorted(devices, key=lambda device: not device["current"])
     has_others = any(not device["current"] for device in devices)
-    logout_others_form = (
-        '<form method="post" class="all"><button name="others" value="true">Log out everywhere else</button></form>'
-    )
+    form = '<form method="post" class="all"><button name="others" value="true">Log out everywhere else</button></form>'
     return (
         '<!doctype html><html lang="en"><head><meta charset="utf-8"><title>Your devices</title>'
         f'<meta name="viewport" content="width=device-width"><style>{_STYLE}</style></head>'
         f"<body><main><h1>Your devices</h1><ul>{''.join(map(_render_device, devices))}</ul>"
-        f"{logout_others_form if has_others else ''}</main></body></html>"
+        f"{form if has_others else ''}</main></body></html>"
     )
 
 
 def _render_device(device: dict[str, Any]) -> str:
     actor = device.get("actor") or {}
     name = "Support" if actor else escape(device.get("device") or "Unknown device")
-    details = [
-        escape(str(value)) for value in (actor.get("reason"), device.get("place"), device.get("ip_address")) if value
-    ]
-    details_html = f"<p>{' · '.join(details)}</p>" if details else ""
+    details = " · ".join(map(str, filter(None, (actor.get("reason"), device.get("place"), device.get("ip_address")))))
+    details_html = details and f"<p>{escape(details)}</p>"
     if device["current"]:
         return f'<li><div><h2>{name}</h2><p class="here">This device</p>{details_html}</div></li>'
     return (

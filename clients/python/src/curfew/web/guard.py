@@ -5,13 +5,13 @@ import functools
 import inspect
 import math
 import sys
+import traceback
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from types import FrameType
-from typing import Any, NamedTuple, Protocol, get_args, overload
+from typing import Any, NamedTuple, Protocol, TypedDict, Unpack, get_args, overload
 
-from ..errors import SettingsError
-from ..settings import settings_error
+from ..errors import SettingsError, settings_error
 from ..types import AcrName
 
 type View = Callable[..., Any]
@@ -35,6 +35,13 @@ def reject_unknown(method: str, options: Iterable[str], known: Iterable[str]) ->
         raise UnknownOption(f"{method} has no option {min(unknown)}; correct its name", code="invalid_settings")
 
 
+class GuardOptions(TypedDict, total=False):
+    """What a guard requires in addition to a login."""
+
+    acr: AcrName | None
+    max_age_seconds: int | None
+
+
 class Guard(NamedTuple):
     """A guard's validated options."""
 
@@ -42,7 +49,7 @@ class Guard(NamedTuple):
     max_age_seconds: int | None = None
 
     @classmethod
-    def of(cls, acr: AcrName | None, max_age_seconds: object, unknown: Mapping[str, object]) -> Guard:
+    def of(cls, /, acr: AcrName | None = None, max_age_seconds: object = None, **unknown: object) -> Guard:
         """Validates the options, because a typo could otherwise admit every user."""
         if unknown:
             message = f"a guard has no option {min(unknown)}; it takes acr and max_age_seconds, and checks no roles"
@@ -69,11 +76,9 @@ class GuardDecorator(Protocol):
     """The type of each framework's ``login_required``."""
 
     @overload
-    def __call__[V: View](self, app: V, *, acr: AcrName | None = None, max_age_seconds: int | None = None) -> V: ...
+    def __call__[V: View](self, app: V, **options: Unpack[GuardOptions]) -> V: ...
     @overload
-    def __call__[V: View](
-        self, *, acr: AcrName | None = None, max_age_seconds: int | None = None
-    ) -> Callable[[V], V]: ...
+    def __call__[V: View](self, **options: Unpack[GuardOptions]) -> Callable[[V], V]: ...
 
 
 def guard_decorator(protect: Callable[[Guard, Any], Any]) -> GuardDecorator:
@@ -88,8 +93,8 @@ def guard_decorator(protect: Callable[[Guard, Any], Any]) -> GuardDecorator:
         _BELOW_A_GUARD.update(_wrappers_of_pending_definition(app, caller))
         return protect(guard, app)
 
-    def login_required(app: Any = None, *, acr: Any = None, max_age_seconds: Any = None, **unknown: object) -> Any:
-        decorator = functools.partial(decorate, Guard.of(acr, max_age_seconds, unknown))
+    def login_required(app: Any = None, **options: Any) -> Any:
+        decorator = functools.partial(decorate, Guard.of(**options))
         return decorator if app is None else decorator(app)
 
     login_required.__doc__ = protect.__doc__
@@ -102,11 +107,8 @@ def is_below_a_guard(view: object) -> bool:
 
 
 def callers() -> Iterator[FrameType]:
-    """Yields the stack frames, innermost first."""
-    frame = inspect.currentframe()
-    while frame is not None:
-        yield frame
-        frame = frame.f_back
+    """Returns the stack frames, innermost first."""
+    return (frame for frame, _ in traceback.walk_stack(inspect.currentframe()))
 
 
 def _wrappers_of_pending_definition(view: object, caller: FrameType, depth: int = DECORATORS_MAX) -> list[Any]:
@@ -118,8 +120,8 @@ def _wrappers_of_pending_definition(view: object, caller: FrameType, depth: int 
         return [view] if name.isidentifier() and name not in caller.f_locals and not is_bound_to_its_name(view) else []
     for cell in view.__closure__ or ():
         with contextlib.suppress(ValueError):  # The cell is empty.
-            if layers := _wrappers_of_pending_definition(cell.cell_contents, caller, depth - 1):
-                return [view, *layers]
+            if inner := _wrappers_of_pending_definition(cell.cell_contents, caller, depth - 1):
+                return [view, *inner]
     return []
 
 
@@ -143,13 +145,16 @@ def refuse_unreachable_guards(*apps: object) -> None:
             _reject_dependency_as_input(dependant)
 
 
+def layers(app: Any) -> Iterator[Any]:
+    """Yields an ASGI application and those that it wraps."""
+    for _ in range(LAYERS_MAX):
+        yield (app := getattr(app, "__self__", app))  # Quart passes its method `asgi_app`.
+        app = getattr(app, "app", None)
+
+
 def _routes(app: Any, seen: set[int]) -> Iterator[tuple[Any, Any]]:
     """Yields each view with its FastAPI dependency tree. ``seen`` handles applications mounted in themselves."""
-    for _ in range(LAYERS_MAX):
-        app = getattr(app, "__self__", app)  # Quart passes its method `asgi_app`.
-        if hasattr(app, "routes") or hasattr(app, "view_functions"):
-            break
-        app = getattr(app, "app", None)
+    app = next((each for each in layers(app) if hasattr(each, "routes") or hasattr(each, "view_functions")), None)
     if id(app) in seen:
         return
     seen.add(id(app))
@@ -168,10 +173,9 @@ def _reject_dependency_as_input(dependant: Any) -> None:
     for field in (*dependant.path_params, *dependant.query_params, *dependant.body_params):
         if _has_dependency(field.field_info.annotation) or _has_dependency(field.field_info.default):
             route = getattr(dependant.call, "__name__", "a route")
-            fix = (
-                "write `name: UserId` or `name: Session`, with no `| None`. For an optional user, read session.user_id"
-            )
-            raise settings_error(f"a visitor can choose the parameter {field.name} of {route}; {fix}")
+            problem = f"a visitor can choose the parameter {field.name} of {route}"
+            fix = "write `name: UserId` or `name: Session`, with no `| None`"
+            raise settings_error(f"{problem}; {fix}. For an optional user, read session.user_id")
     for inner in dependant.dependencies:
         _reject_dependency_as_input(inner)
 

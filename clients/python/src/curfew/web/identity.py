@@ -235,10 +235,8 @@ class Identifier:
 
     async def _report_jwt(self, jwt: str, nodes: Nodes) -> None:
         """Resets the idle timeout for a request that carries only a JWT."""
-        entry, later = (
-            self._bearers.find(decode_unverified(jwt).session_id),
-            self._verifier.now() + DEFAULT_TOUCH_INTERVAL_SECONDS,
-        )
+        entry = self._bearers.find(decode_unverified(jwt).session_id)
+        later = self._verifier.now() + DEFAULT_TOUCH_INTERVAL_SECONDS
         try:
             entry.touch_at = self._next_touch((await _authenticate(nodes, True, session_jwt=jwt))["session"], later)
         except CurfewError as error:

@@ -7,41 +7,29 @@ The logic is written once, as coroutines. Under asyncio, they await an :class:`~
 import asyncio
 import logging
 import threading
-import time
 from collections import deque
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
 from typing import Any
 
 from .. import _process
-from .._calls import Call
+from .._calls import Steps as Steps
+from .._calls import run as run
 from .._circuit_breaker import CircuitBreaker
 from .._request_scope import RequestScope, trace_headers
 from ..client import AsyncClient, Client
 from ..errors import Unavailable
-
-type Steps[T] = Coroutine[Any, Any, T]
 
 THREADS_MAX = 8
 QUEUE_MAX = 10_000
 log = logging.getLogger("curfew")
 
 
-def run[T](steps: Steps[T]) -> T:
-    """Runs a coroutine that only makes blocking calls and therefore never suspends."""
-    try:
-        steps.send(None)
-    except StopIteration as done:
-        return done.value  # type: ignore[no-any-return]
-    steps.close()
-    raise RuntimeError("this operation requires an event loop")
-
-
 class Nodes:
     """Cluster access for asyncio. Event loops may share it."""
 
     def __init__(self, client: AsyncClient, breaker: _process.PerProcess[CircuitBreaker]) -> None:
-        self.client = client
+        self.client, self.sleep = client, client._nodes.sleep
         self._breaker = breaker
         self._tasks = set[asyncio.Task[None]]()
 
@@ -52,10 +40,6 @@ class Nodes:
     def write[T](self, call: Steps[T]) -> Awaitable[T]:
         """Makes a call that fails early during a known outage."""
         return self._breaker.get().guard_write(call, self.sleep)
-
-    async def sleep(self, seconds: float) -> None:
-        """Pauses the request."""
-        await asyncio.sleep(seconds)
 
     async def coalesce[T](self, calls: dict[Any, Future[Any]], key: object, work: Callable[[], Awaitable[T]]) -> T:
         """Runs ``work``, or joins the call with the same key in any thread or event loop."""
@@ -93,10 +77,7 @@ class _BlockingClient(AsyncClient):
     """Wraps a client in coroutines that block instead of suspending."""
 
     def __init__(self, client: Client) -> None:
-        self._client = client
-
-    async def _call(self, call: Call) -> Any:
-        return self._client._call(call)
+        self._nodes, self._send = client._nodes, client._nodes.send
 
 
 class BlockingNodes(Nodes):
@@ -105,10 +86,6 @@ class BlockingNodes(Nodes):
     def __init__(self, client: Client, breaker: _process.PerProcess[CircuitBreaker]) -> None:
         super().__init__(_BlockingClient(client), breaker)
         self.close = client.close
-
-    async def sleep(self, seconds: float) -> None:
-        """Blocks the thread."""
-        time.sleep(seconds)  # noqa: ASYNC251
 
     async def _wait(self, future: Future[Any], work: Steps[None] | None) -> None:
         if work is not None:

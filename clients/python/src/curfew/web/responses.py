@@ -104,14 +104,9 @@ def challenge_for(error: CurfewError) -> str:
     """Returns the ``WWW-Authenticate`` value (RFC 6750, or RFC 9470 for step-up)."""
     if error.code == "token_missing":
         return "Bearer"
-    if not isinstance(error, StepUpRequired):
-        return 'Bearer error="invalid_token"'
-    challenge = 'Bearer error="insufficient_user_authentication"'
-    if isinstance(error, StepUpNeeded) and error.acr is not None:
-        challenge += f', acr_values="{error.acr}"'
-    if isinstance(error, StepUpNeeded) and error.max_age_seconds is not None:
-        challenge += f', max_age="{error.max_age_seconds}"'
-    return challenge
+    kind = "insufficient_user_authentication" if isinstance(error, StepUpRequired) else "invalid_token"
+    needs = {"acr_values": error.acr, "max_age": error.max_age_seconds} if isinstance(error, StepUpNeeded) else {}
+    return f'Bearer error="{kind}"' + "".join(f', {name}="{need}"' for name, need in needs.items() if need is not None)
 
 
 @functools.lru_cache(maxsize=512)

@@ -10,18 +10,17 @@ import functools
 import re
 import warnings
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from typing import Any, Literal, NoReturn, TypedDict, Unpack
+from typing import Any, Literal, TypedDict, Unpack
 
 from .._request_scope import within
-from ..errors import CurfewError, EndReason, LoginRequired, RequestRefused, StepUpRequired, Unavailable
-from ..settings import settings_error
-from ..types import AcrName, ChangeRequest, DataChanges, FactorRequest, SessionAnswer, StartRequest
+from ..errors import CurfewError, EndReason, LoginRequired, RequestRefused, StepUpRequired, Unavailable, settings_error
+from ..types import ChangeRequest, DataChanges, FactorRequest, SessionAnswer, StartRequest
 from ..verified import peek_claims
 from ..verifier import decode_unverified
 from .app import Web
 from .cookie import DELIVERY_ATTRIBUTE, is_refresh_token, is_session_token, lifetime_attributes, new_browser_id
 from .data import AsyncSessionData, DataStore, SessionData, data_error, encode_value
-from .guard import Guard, reject_unknown
+from .guard import Guard, GuardOptions, reject_unknown
 from .identity import OUTDATED, REPLACED, is_over, token_error
 from .memory import Lifetime
 from .nodes import Nodes, Steps, run
@@ -409,15 +408,13 @@ class AsyncSession(SessionAttributes, Watch):
         await self._adopt(identity, {**result, "session": session}, needs_jwt=False)
         return {name: value for name, value in result.items() if name not in ("session_token", "refresh_token")}
 
-    def require(
-        self, /, *, acr: AcrName | None = None, max_age_seconds: int | None = None, **unknown: NoReturn
-    ) -> Steps[None]:
+    def require(self, /, **options: Unpack[GuardOptions]) -> Steps[None]:
         """Requires a login that is strong (``aal2``) or recent enough.
 
         Raises:
             StepUpRequired: Have the user verify a factor, then call :meth:`add_factor`.
         """
-        return self.check(Guard.of(acr, max_age_seconds, unknown))
+        return self.check(Guard.of(**options))
 
     @tracked
     async def check(self, guard: Guard) -> None:

@@ -8,7 +8,8 @@ from collections.abc import Iterable
 from typing import Any, Literal, cast
 
 from .._process import PerProcess, is_lambda, is_serverless
-from ..settings import SettingsOptions, check_options, settings_error
+from ..errors import settings_error
+from ..settings import SettingsOptions, check_options
 from .cookie import SessionCookie
 from .memory import Memory
 from .nodes import log

@@ -2,9 +2,9 @@
 
 from typing import Any
 
-from ...settings import settings_error
+from ...errors import settings_error
 from ..data import decode_value, invalid_data_error
-from ..guard import LAYERS_MAX
+from ..guard import layers
 from ..session import AsyncSession
 from .lifetime import REMEMBER_COOKIE, Expiry, Remember, remember_seconds
 from .session_object import SessionObject
@@ -66,17 +66,14 @@ class AsgiSession(SessionObject):
 
 def refuse_other_sessions(*apps: Any) -> None:
     """Raises if a session middleware or Quart would keep a session that the application expects Curfew to store."""
-    for app in apps:
-        for _ in range(LAYERS_MAX):
-            app = getattr(app, "__self__", app)
-            if hasattr(app, "session_interface"):
-                raise settings_error("Curfew cannot store quart.session; remove session=True")
-            layers = [type(app), *(layer.cls for layer in getattr(app, "user_middleware", ()))]
-            if isinstance(litestar_layers := getattr(app, "middleware", None), list):
-                layers += [getattr(layer, "middleware", None) for layer in litestar_layers]
-            if any(base.__name__ == "SessionMiddleware" for layer in layers for base in getattr(layer, "__mro__", ())):
-                raise settings_error("with session=True, Curfew stores request.session; remove SessionMiddleware")
-            app = getattr(app, "app", None)
+    for app in (layer for outermost in apps for layer in layers(outermost)):
+        if hasattr(app, "session_interface"):
+            raise settings_error("Curfew cannot store quart.session; remove session=True")
+        classes = [type(app), *(layer.cls for layer in getattr(app, "user_middleware", ()))]
+        if isinstance(litestar_layers := getattr(app, "middleware", None), list):
+            classes += [getattr(layer, "middleware", None) for layer in litestar_layers]
+        if any(base.__name__ == "SessionMiddleware" for each in classes for base in getattr(each, "__mro__", ())):
+            raise settings_error("with session=True, Curfew stores request.session; remove SessionMiddleware")
 
 
 def _is_remember_cookie(cookie: str) -> bool:

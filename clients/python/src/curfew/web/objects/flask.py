@@ -12,7 +12,7 @@ from flask import Flask, Request, Response
 from flask.sessions import SessionMixin, session_json_serializer
 from werkzeug.datastructures import ImmutableMultiDict
 
-from ...settings import settings_error
+from ...errors import settings_error
 from ..cookie import SessionCookie
 from ..nodes import run
 from .lifetime import REMEMBER_COOKIE, Expiry, Remember, remember_seconds

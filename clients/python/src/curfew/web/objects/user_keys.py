@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 from uuid import UUID
 
-from ...settings import settings_error
+from ...errors import settings_error
 
 FLASK_LOGIN_KEY = "_user_id"
 _GUESSES = re.compile("_?user_?(id)?", re.IGNORECASE)
