@@ -12,7 +12,8 @@ import { setSessionCookie } from "better-auth/cookies";
 import type { StartRequest } from "../client/api.js";
 import { Client } from "../client/client.js";
 import { SettingsError } from "../errors.js";
-import type { Settings } from "../settings.js";
+import { resolveSettings, type Settings } from "../settings.js";
+import { CircuitBreaker } from "../web/circuit-breaker.js";
 import { loginMethods } from "./factors.js";
 import { type AuthSession, type LoginOptionsCallback, Store } from "./store.js";
 
@@ -44,6 +45,7 @@ export interface CurfewPlugin extends BetterAuthPlugin {
  */
 export function curfew({ loginOptions, ...settings }: PluginOptions = {}): CurfewPlugin {
   const client = new Client(settings);
+  const breaker = new CircuitBreaker(resolveSettings(settings).timeoutMs, () => false);
   let store: Store;
   const startSession = async (session: AuthSession, ctx: GenericEndpointContext | null): Promise<void> => {
     await store.start(session, await describeLogin(store, session, ctx));
@@ -52,7 +54,7 @@ export function curfew({ loginOptions, ...settings }: PluginOptions = {}): Curfe
     id: "curfew",
     init(context) {
       checkOptions(context.options);
-      store = new Store(client, context, loginOptions);
+      store = new Store(client, breaker, context, loginOptions);
       const options = {
         secondaryStorage: store.storage,
         verification: { storeInDatabase: true },
@@ -64,9 +66,8 @@ export function curfew({ loginOptions, ...settings }: PluginOptions = {}): Curfe
     endpoints: {
       getCurfewJwt: createAuthEndpoint("/curfew/jwt", { method: "GET", requireHeaders: true }, async (ctx) => {
         // Better Auth finds no session during an outage, whereas `sync` throws.
-        const session = await getSessionFromCtx(ctx);
         const login = await store.sync(await readToken(ctx));
-        if (session === null || login === null) throw new APIError("UNAUTHORIZED");
+        if (login === null || (await getSessionFromCtx(ctx)) === null) throw new APIError("UNAUTHORIZED");
         ctx.setHeader("Cache-Control", "no-store");
         return ctx.json({ jwt: login.session_jwt, expiresAt: login.jwt_expires_at });
       }),

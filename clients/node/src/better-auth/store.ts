@@ -6,6 +6,7 @@ import type { ChangeRequest, StartRequest } from "../client/api.js";
 import type { AuthenticatedSession, Client } from "../client/client.js";
 import type { Selector } from "../client/selector.js";
 import { CurfewError, hasCode, LoginRequired } from "../errors.js";
+import type { CircuitBreaker } from "../web/circuit-breaker.js";
 import { decodeEntries, encodeEntries } from "./entries.js";
 
 /** The name of the data entry that contains the session, and of the attribute that contains its encrypted token. */
@@ -28,6 +29,7 @@ export type LoginOptionsCallback = (
 
 export class Store {
   readonly #client: Client;
+  readonly #breaker: CircuitBreaker;
   readonly #context: AuthContext;
   readonly #loginOptions: LoginOptionsCallback | undefined;
 
@@ -51,8 +53,9 @@ export class Store {
     increment: rejectOtherData,
   };
 
-  constructor(client: Client, context: AuthContext, loginOptions?: LoginOptionsCallback) {
+  constructor(client: Client, breaker: CircuitBreaker, context: AuthContext, loginOptions?: LoginOptionsCallback) {
     this.#client = client;
+    this.#breaker = breaker;
     this.#context = context;
     this.#loginOptions = loginOptions;
   }
@@ -86,7 +89,8 @@ export class Store {
     // Better Auth also reads the user's other sessions, which must stay idle.
     const request = tryGetCurrentAuthEndpointContext() as { headers?: Headers } | undefined;
     const touch = request?.headers?.get("cookie")?.includes(token) ?? false;
-    const found = await this.#client.authenticate({ session_token: token, with_data: true, touch }).catch(ignoreEnded);
+    const check = { session_token: token, with_data: true, touch };
+    const found = await this.#breaker.run((options) => this.#client.authenticate(check, options)).catch(ignoreEnded);
     const text = decodeEntries(found?.data).get(ENTRY);
     return found && text !== undefined ? { ...found, stored: { ...(JSON.parse(text) as AuthSession), token } } : null;
   }

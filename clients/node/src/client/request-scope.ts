@@ -9,6 +9,8 @@ export class RequestScope {
   hasResponded = false;
   /** The number of writes that the request has sent. */
   writeCount = 0;
+  /** Whether one of those writes can revoke a session. */
+  mayHaveRevoked = false;
   #id: string | undefined;
   /** Settles when the writes that only the async context attributes to this request have returned. */
   #ambientWrites: Promise<unknown> | undefined;

@@ -15,7 +15,7 @@ import {
 const RETRYABLE_STATUSES = [408, 502, 503, 504];
 const API_KEY_ERROR_CODES = ["api_key_missing", "api_key_invalid", "insufficient_scope"];
 /** Adapters show this to the user, whereas a node's message is meant for developers. */
-const SUPERSEDED_MESSAGE = "Your access changed while this request was in progress. Try again.";
+export const SUPERSEDED_MESSAGE = "Your access changed while this request was in progress. Try again.";
 
 interface Operation {
   readonly kind: "revocation" | "change";

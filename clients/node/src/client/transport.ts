@@ -100,7 +100,10 @@ export class FailoverTransport {
     const { method, path, bearer, signal, isWrite, isProbe, timeoutMs = this.#settings.timeoutMs } = call;
     const body = call.body && JSON.stringify(call.body);
     const request = { call, headers: callHeaders(call, scope), body, scope, deadlineMs: performance.now() + timeoutMs };
-    if (scope !== null) scope.writeCount++;
+    if (scope !== null) {
+      scope.writeCount++;
+      scope.mayHaveRevoked ||= method !== "PATCH" && !BATCH_PATHS.includes(path);
+    }
     const fakeResponse = this.#fakeCluster?.respond({ ...call, body, scope });
     if (fakeResponse !== undefined) {
       const result = parseResponse(decodeResponse(fakeResponse));

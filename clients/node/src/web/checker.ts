@@ -11,8 +11,6 @@ import { type ActiveSession, peekClaims, readJwt } from "./jwt.js";
 import { firstTouchMs, keyOf, nextTouchMs, renewalMs, SessionCache, usableUntilMs } from "./session-cache.js";
 import { type Credential, credentialField, isSteppedUp, type LoggedIn, loggedIn, type Login } from "./state.js";
 
-/** Checks don't need a leader, so there is no reason to stall a page for an entire election. */
-const CHECK_TIMEOUT_MS = 3000;
 /** How often nodes record the use of a session that has no idle timeout. */
 const DEFAULT_TOUCH_INTERVAL_MS = 600_000;
 const REVOKED_MESSAGE = "the session was revoked";
@@ -45,7 +43,7 @@ export class SessionChecker {
     this.#client = client;
     this.verifier = verifier;
     this.audience = audience;
-    this.breaker = new CircuitBreaker(Math.min(timeoutMs, CHECK_TIMEOUT_MS), () => verifier.core.isReady);
+    this.breaker = new CircuitBreaker(timeoutMs, () => verifier.core.isReady);
   }
 
   /**

@@ -1,6 +1,8 @@
 import type { CallOptions } from "../client/client.js";
 import { isOutage, Unavailable } from "../errors.js";
 
+/** Checks don't need a leader, so there is no reason to stall a page for an entire election. */
+const CHECK_TIMEOUT_MS = 3000;
 /** An outage is forgotten if no check has failed for this long. */
 const OUTAGE_TTL_MS = 10_000;
 /** A probe that fails this slowly is followed by an equally long pause. */
@@ -27,7 +29,7 @@ export class CircuitBreaker {
   #outage: Outage | null = null;
 
   constructor(timeoutMs: number, isClusterUp: () => boolean) {
-    this.#timeoutMs = timeoutMs;
+    this.#timeoutMs = Math.min(timeoutMs, CHECK_TIMEOUT_MS);
     this.#isClusterUp = isClusterUp;
   }
 

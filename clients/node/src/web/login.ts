@@ -5,7 +5,16 @@
 import type { DataChanges, FactorRequest, RevokeRequest, SessionShape, StartRequest } from "../client/api.js";
 import type { StartedSession, WriteOptions } from "../client/client.js";
 import { idTokenField } from "../client/id-token.js";
-import { type CurfewError, hasCode, SettingsError, toEndReason, unauthorized, Unavailable } from "../errors.js";
+import { SUPERSEDED_MESSAGE } from "../client/response.js";
+import {
+  CurfewError,
+  hasCode,
+  RequestRefused,
+  SettingsError,
+  toEndReason,
+  unauthorized,
+  Unavailable,
+} from "../errors.js";
 import { checkOptions } from "../options.js";
 import { CrossSiteRequest } from "../problem.js";
 import type { RequestContext } from "./context.js";
@@ -77,6 +86,7 @@ export async function logIn(
   if (crossSite.isForged(request) && !crossSite.isExempt(request)) throw new CrossSiteRequest();
   context.requireChecked();
   const { actor, factors = [], idToken, ignoreOverlap = false, remember: chosen, rotation, ...fields } = options;
+  if (!ignoreOverlap) await refuseRevival(context, userId);
   const staff = actor && (await checker.readLatest(requireToken(context), context.client));
   const remember = chosen ?? (staff ? maxAgeOf(staff) !== undefined : cookies.isRemembered);
   const cookieSeconds = cookies.lifetimeSeconds?.();
@@ -221,6 +231,17 @@ export function requireToken(context: RequestContext): Credential {
 /** Describes an unchecked token as a credential to revoke. For that purpose, nodes also accept a refresh token. */
 export function unchecked(token: string): Presented {
   return { credential: states.tokenCredential(token), isCookie: true };
+}
+
+/** Keeps a slow request from restoring its own login after someone else has revoked that one session. */
+async function refuseRevival({ application, client, login, scope }: RequestContext, userId: string): Promise<void> {
+  if (login?.session.userId !== userId || scope.mayHaveRevoked) return;
+  await application.checker.readLatest(login.credential, client).catch((error: unknown) => {
+    if (!(error instanceof CurfewError) || error instanceof Unavailable) throw error;
+    if (error.code !== "session_revoked" || error.isReplaced === true) return;
+    const code = error.endReason?.reason === "logout" ? "browser_logged_out" : "request_superseded";
+    throw new RequestRefused(SUPERSEDED_MESSAGE, { code, status: 409 });
+  });
 }
 
 function enterNewSession(context: RequestContext, userId: string, started: StartedSession): void {

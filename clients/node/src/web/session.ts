@@ -44,6 +44,8 @@ const OWN_USER_HINT = ". It acts for the user of this request; for another user,
 export class RequestSession {
   /** @internal Called after the application has logged out. */
   onLogout: (() => void) | undefined;
+  /** @internal Called after the application has logged a user in. */
+  onLogin: ((userId: string) => void) | undefined;
   /** Private, so that logging the session reveals no token. */
   readonly #context: RequestContext;
   #store: DataStore | undefined;
@@ -147,6 +149,7 @@ export class RequestSession {
     return this.#context.perform(async () => {
       logins.checkLogin(userId, options);
       await this.start(userId, options);
+      this.onLogin?.(userId);
     });
   }
 

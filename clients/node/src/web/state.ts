@@ -22,7 +22,7 @@ export type LoggedIn = Extract<State, { kind: "logged-in" }>;
 /** The states in which the request has a session that can be revoked by user. */
 export type Login = Extract<State, { kind: "logged-in" | "provisional" }>;
 type Ended = Extract<State, { kind: "ended" }>;
-type SessionIds = Pick<ActiveSession, "userId" | "sessionId">;
+export type SessionIds = Pick<ActiveSession, "userId" | "sessionId">;
 
 export interface Credential {
   readonly kind: "token" | "jwt";

@@ -499,6 +499,19 @@ describe("Better Auth", { skip: missingBinary }, () => {
     assert.equal(ada.headers.get("cookie"), cookie);
   });
 
+  test("during an outage, a request for a JWT fails within the timeout of one check", async (context) => {
+    context.mock.method(console, "error", () => undefined);
+    await using fragile = await Cluster.start();
+    const ada = await new Browser(await createSite(fragile.settings)).signUp();
+    await fragile.nodes[0]?.kill();
+    const checks = context.mock.method(Client.prototype, "authenticate").mock;
+    assert.equal((await ada.send("/curfew/jwt")).status, 500);
+    assert.deepEqual(
+      checks.calls.map((call) => call.arguments[1]?.timeoutMs),
+      [3000],
+    );
+  });
+
   test("a conflicting setting fails at startup", async () => {
     const conflicts: [BetterAuthOptions, RegExp][] = [
       [{ session: { storeSessionInDatabase: true } }, /remove session.storeSessionInDatabase/],

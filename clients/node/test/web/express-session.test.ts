@@ -24,7 +24,7 @@ const PASSPORT = "passport.user";
 interface Scenario {
   readonly options?: ExpressSettings;
   /** Default: `user`. */
-  readonly userKey?: typeof PASSPORT;
+  readonly userKey?: string;
   /** `pass` moves the clock of the browser and the application forward. */
   readonly run: (visitor: Visitor, pass: (ms: number) => void) => Promise<unknown>;
   readonly result: unknown;
@@ -311,6 +311,70 @@ const SCENARIOS: Record<string, Scenario> = {
       return visitor.values();
     },
     result: { user: "bob" },
+  },
+  ...Object.fromEntries(
+    [{}, { method: "pwd" }].map((auth): [string, Scenario] => [
+      `a second user's login writes to the object ${JSON.stringify(auth)} that it took earlier`,
+      {
+        run: async (visitor) => {
+          await visitor.store({ user: "ada", auth, unused: { list: [1] } });
+          await visitor.run(({ session }) => {
+            const [held] = [session.auth as object, session.unused];
+            session.user = "bob";
+            Object.assign(held, { needsCode: true });
+            Object.assign(session.auth as object, { tries: 0 });
+          });
+          return visitor.values();
+        },
+        result: { user: "bob", auth: { ...auth, needsCode: true, tries: 0 }, unused: { list: [1] } },
+        stricter: { user: "bob", auth: { needsCode: true, tries: 0 } },
+      },
+    ]),
+  ),
+  "a second user's login adds an item that the first one's list had": {
+    run: async (visitor) => {
+      await visitor.store({ user: "ada", pending: ["otp", "terms"] });
+      await visitor.run(({ session }) => {
+        (session.pending as string[]).push("otp");
+        session.user = "bob";
+      });
+      return visitor.values();
+    },
+    result: { user: "bob", pending: ["otp", "terms", "otp"] },
+    stricter: { user: "bob", pending: ["otp"] },
+  },
+  ...Object.fromEntries(
+    (
+      [
+        [{ card: "Ada's" }, { auth: { id: "bob" } }],
+        [{ isAdmin: true }, {}],
+      ] as const
+    ).map(([fields, stricter]): [string, Scenario] => [
+      `a second user's ID is assigned alongside ${JSON.stringify(fields)}`,
+      {
+        userKey: "auth.id",
+        run: async (visitor) => {
+          await visitor.store({ auth: { id: "ada", ...fields } });
+          await visitor.run(({ session }) => Object.assign((session.auth = session.auth ?? {}), { id: "bob" }));
+          return visitor.values();
+        },
+        result: { auth: { id: "bob", ...fields } },
+        stricter,
+      },
+    ]),
+  ),
+  "a logout leaves the application's own objects unchanged": {
+    run: async (visitor) => {
+      const defaults = { theme: "dark" };
+      await visitor.store(ADA);
+      await visitor.run(async ({ session }) => {
+        session.preferences = defaults;
+        await call((done) => session.save(done));
+        delete session.user;
+      });
+      return defaults;
+    },
+    result: { theme: "dark" },
   },
   "a change of user keeps the lifetime": {
     options: { cookie: { maxAge: HOUR } },

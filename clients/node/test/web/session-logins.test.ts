@@ -144,6 +144,64 @@ describe("logins", { skip: missingBinary }, () => {
     });
   });
 
+  test("a second user doesn't see the first one's values, however each of them logs in", async (t) => {
+    collectWarnings(t);
+    const explicit =
+      (user: string, options = {}): Handler =>
+      ({ curfew }) =>
+        curfew.login(user, options);
+    const assign =
+      (user: string): Handler =>
+      ({ session }) =>
+        (session.user = { id: user });
+    for (const first of [explicit("ada"), assign("ada")]) {
+      for (const second of [explicit("bob"), explicit("bob", { actor: { reason: "ticket 4711" } }), assign("bob")]) {
+        const visitor = await open(t, { session: true, userKey: "user" });
+        await visitor.run(first);
+        await visitor.store({ cart: ["tea"], card: "Ada's", needsCode: true });
+        const seen = await visitor.run(async (request, response) => {
+          const [{ session }] = [request, request.session.user];
+          await second(request, response);
+          ((session.cart ??= []) as string[]).push("milk");
+          session.needsCode ??= true;
+          return session.card;
+        });
+        const { user = { id: "bob" }, ...values } = (await visitor.values()) as Record<string, unknown>;
+        assert.deepEqual(
+          [seen, user, values, await visitor.run(identity)],
+          [null, { id: "bob" }, { cart: ["milk"], needsCode: true }, ["bob", true]],
+        );
+      }
+    }
+  });
+
+  test("a request can't restore its login after someone else has revoked that session", async (t) => {
+    const byId = (id: string | null, options = {}): Promise<unknown> =>
+      cluster.client.revoke({ session_id: id ?? "" }, options);
+    // With this option, the revocation isn't attributed to the handler's request.
+    const bySomeoneElse: Handler = ({ curfew }) => byId(curfew.sessionId, { ignoreOverlap: true });
+    const explicit: Handler = ({ curfew }) => curfew.login("ada");
+    const visitor = await open(t);
+    for (const [steps, status, user] of [
+      [[bySomeoneElse, logIn("ada")], 409, null],
+      [[({ curfew }) => curfew.data.set("a", 1), bySomeoneElse, explicit], 409, null],
+      [[bySomeoneElse, logIn("bob")], 200, "bob"],
+      [[bySomeoneElse, ({ curfew }) => curfew.login("ada", { ignoreOverlap: true })], 200, "ada"],
+      [[({ curfew }) => byId(curfew.sessionId), explicit], 200, "ada"],
+      [[() => visitor.run(explicit), explicit], 200, "ada"],
+      [[() => visitor.run(({ curfew }) => curfew.addFactor("otp")), explicit], 200, "ada"],
+    ] as [Handler[], number, string | null][]) {
+      assert.equal((await visitor.send(logIn("ada"))).status, 200);
+      const reply = await visitor.send(async (request, response) => {
+        for (const step of steps) {
+          const error = await step(request, response);
+          if (error instanceof Error) throw error;
+        }
+      });
+      assert.deepEqual([reply.status, await visitor.run(identity)], [status, [user, user !== null]], steps.join());
+    }
+  });
+
   test("a login and its values are one write, on every path", async (t) => {
     const [writes, starts] = [
       t.mock.method(Client.prototype, "request").mock,

@@ -6,7 +6,7 @@ import { CallQueue, throwDataError } from "../data.js";
 import { applyChanges, type Changes, decodeValue, type Entries, NO_ENTRIES } from "../entries.js";
 import { abandonLogin, isInCookie, logOut, revokeLogin, updateCookie } from "../login.js";
 import type { RequestSession } from "../session.js";
-import { toEnded } from "../state.js";
+import { type SessionIds, toEnded } from "../state.js";
 import { warnOnce } from "../warnings.js";
 import { type CookieAttributes, expiryOf, ExpressCookie } from "./express-cookie.js";
 import { TrackedValues } from "./tracked-values.js";
@@ -46,7 +46,7 @@ export class SessionObject {
   #tracked: TrackedValues;
   #cookie: ExpressCookie | null = null;
   /** What was last loaded or saved. */
-  #saved: { entries: Entries; record: CookieRecord; user: User | null; sessionId: string | undefined };
+  #saved: { entries: Entries; record: CookieRecord; user: User | null; login: SessionIds | undefined };
   /** How the handler has emptied the object since the last save. */
   #reset: "regenerate" | "destroy" | null = null;
   /** Whether the previous user's values have been removed since the last save. */
@@ -65,11 +65,18 @@ export class SessionObject {
     this.#settings = settings;
     this.#newValues = newValues;
     this.#tracked = new TrackedValues(newValues(this), this.#onAssign);
-    this.#saved = { entries: NO_ENTRIES, record: settings, user: null, sessionId: undefined };
+    this.#saved = { entries: NO_ENTRIES, record: settings, user: null, login: undefined };
     this.context.cookies.lifetimeSeconds = () => toSeconds(this.#lifetimeMs);
     session.onLogout = () => {
       this.#storage = "none";
       this.#adopt(NO_ENTRIES);
+    };
+    session.onLogin = (userId) => {
+      // A node passes no data to another user or to an impersonation.
+      if ((this.#saved.login?.userId ?? userId) === userId && session.actor === null) return;
+      this.#tracked.dropInherited(this.#tracked.loaded, true);
+      // After `regenerate`, the handler may still copy the previous object.
+      this.#isDropped = this.#reset === null;
     };
   }
 
@@ -92,7 +99,7 @@ export class SessionObject {
 
   /** Whether the application has called `login` or `logout` itself since the last save. */
   get #isReplaced(): boolean {
-    return this.context.login?.session.sessionId !== this.#saved.sessionId;
+    return this.context.login?.session.sessionId !== this.#saved.login?.sessionId;
   }
 
   /** Loads the stored values. They contain a user only if that user is logged in. */
@@ -199,7 +206,7 @@ export class SessionObject {
     const [{ login }, { userKeys }] = [this.context, this.#settings];
     this.#tracked.load(entries, (key) => userKeys.includes(key));
     const user = userKeys.retain(this.#tracked.values, login?.session.userId, login?.kind !== "logged-in");
-    this.#saved = { entries, record: this.#readRecord(entries), user, sessionId: login?.session.sessionId };
+    this.#saved = { entries, record: this.#readRecord(entries), user, login: login?.session };
     this.regeneratedId = this.#saved.record.id;
     this.#cookie = this.#reset = null;
     this.#isDropped = false;
@@ -216,9 +223,9 @@ export class SessionObject {
 
   /** Once another user is assigned, code such as `session.needsCode ??= true` must not find the previous user's value. */
   readonly #onAssign = (key: string): void => {
-    if (this.#saved.user === null || this.#reset !== null || !this.#settings.userKeys.includes(key)) return;
-    const user = this.#settings.userKeys.find(this.#tracked.values, true);
-    if (user !== null && user.id !== this.#saved.user.id) this.#dropPreviousUser(user);
+    if (this.#reset !== null || !this.#settings.userKeys.includes(key)) return;
+    const [user, previousId] = [this.#findUser(true), this.#saved.user?.id ?? this.#saved.login?.userId];
+    if (user !== null && user.id !== previousId) this.#dropPreviousUser(user);
   };
 
   #isModified(): boolean {
@@ -233,23 +240,30 @@ export class SessionObject {
   }
 
   /** With a full login, a guessed key that holds someone else is only data. */
-  #findUser(): User | null {
-    const [user, { login }] = [this.#settings.userKeys.find(this.#tracked.values), this.context];
+  #findUser(mayBeIncomplete = false): User | null {
+    const [user, { login }] = [this.#settings.userKeys.find(this.#tracked.values, mayBeIncomplete), this.context];
     const isData = user?.isGuess && login?.kind === "logged-in" && this.#saved.user === null && this.#reset === null;
     return isData && user.id !== login.session.userId ? null : user;
   }
 
-  /** Removes the previous user's values, unless `user` is that user, or is a better name for a guessed one. */
   #dropPreviousUser(user: User | null): void {
-    const [previous, tracked] = [this.#saved.user, this.#tracked];
-    if (previous === null || this.#isDropped) return;
+    if (this.#isDropped || !this.#hasLeft(user)) return;
+    const tracked = this.#tracked;
+    const isNew = user !== null && (!user.isGuess || tracked.isAssigned(user.key));
+    tracked.dropInherited(isNew ? tracked.loaded : this.#saved.entries, isNew, isNew ? user.key : undefined);
+    this.#isDropped = true;
+  }
+
+  /** Whether there was a user, and `user` is neither that user nor a better name for a guessed one. */
+  #hasLeft(user: User | null): boolean {
+    const { user: previous, login } = this.#saved;
+    // After an explicit `login`, the values belong to a user whom the object doesn't hold.
+    const current = this.#reset === null || this.#isReplaced ? this.context.login?.session.userId : undefined;
+    if (previous === null) return login !== undefined && login.userId !== (user?.id ?? current);
     const isMoved = user !== null && user.key !== previous.key;
     const isLeftover = isMoved && user.isGuess && WEAK_KEYS.includes(user.key);
     const isSame = user?.id === previous.id && (previous.isGuess || !user.isGuess) && !isLeftover;
-    if (isSame || (isMoved && previous.isGuess && !tracked.isAssigned(previous.key))) return;
-    const isNew = user !== null && (!user.isGuess || tracked.isAssigned(user.key));
-    tracked.dropInherited(isNew ? tracked.loaded : this.#saved.entries, isNew ? user.key : undefined);
-    this.#isDropped = true;
+    return !isSame && !(isMoved && previous.isGuess && !this.#tracked.isAssigned(previous.key));
   }
 
   #needsLogin(user: User, isReplaced: boolean): boolean {
@@ -267,7 +281,8 @@ export class SessionObject {
     const isReplaced = this.#isReplaced && reset !== "destroy";
     // Most saves don't involve the user, and skip the search for one.
     const mayChangeUser = reset !== null || isReplaced || this.#usesUserKey();
-    if (mayChangeUser) this.#dropPreviousUser(this.#findUser());
+    if (mayChangeUser) this.#dropPreviousUser(this.#findUser(this.#isDropped));
+    this.#tracked.dropEmptied();
     const user = mayChangeUser ? this.#findUser() : previous;
     const isLogin = user !== null && this.#needsLogin(user, isReplaced);
     // A node doesn't give a new user the previous one's data, even if that one was only guessed.
@@ -298,7 +313,7 @@ export class SessionObject {
       if (isLifetimeChanged) await this.#changeLifetime();
       else if (this.#lifetimeMs !== null) this.#rollCookie();
     } finally {
-      this.#saved.sessionId = context.login?.session.sessionId;
+      this.#saved.login = context.login?.session;
     }
   }
 

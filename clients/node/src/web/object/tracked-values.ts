@@ -31,6 +31,8 @@ export class TrackedValues implements ProxyHandler<Values> {
   readonly #onAssign: (key: string) => void;
   /** The key that was just read, if the keys have been listed since the object was replaced. */
   #copying: string | null | undefined;
+  /** The lists and objects that a change of user has pruned, innermost first. The handler may still add to them. */
+  readonly #pruned: { parent: Values; name: string; value: Values }[] = [];
 
   constructor(values: Values, onAssign: (key: string) => void, previous?: TrackedValues) {
     this.values = values;
@@ -123,18 +125,26 @@ export class TrackedValues implements ProxyHandler<Values> {
   }
 
   /** Removes what remains of `stored`, even in a list or a copy, and keeps what this request has stored. */
-  dropInherited(stored: Entries, userKey: string | undefined): void {
-    const isLogin = userKey !== undefined;
+  dropInherited(stored: Entries, isLogin: boolean, userKey?: string): void {
+    const { values } = this;
     for (const [key, text] of stored) {
       const use = this.uses.get(key);
       const isOwn = (isLogin ? use?.wasAssigned : use?.isAssigned) && !use?.isCopied;
-      if (key === userKey || isOwn || !Object.hasOwn(this.values, key)) continue;
-      const dropped = decodeValue(text);
-      const added = use && additions(this.values[key], dropped, isLogin && use.isReassigned === true, isLogin);
-      if (added === undefined) Reflect.deleteProperty(this.values, key);
-      else this.values[key] = added;
+      if (isOwn || !Object.hasOwn(values, key) || (key === userKey && !isObject(values[key]))) continue;
+      const [dropped, keepsEqual] = [decodeValue(text), isLogin && key !== userKey && use?.isReassigned === true];
+      // A logout also prunes saved objects, which the application may share between requests.
+      if (use && !isLogin) values[key] = decodeValue(encodeValue(values[key]));
+      if (use) this.#prune(values, key, dropped, keepsEqual, isLogin);
+      else Reflect.deleteProperty(values, key);
+      if (Object.hasOwn(values, key)) this.#record(key, { isAssigned: true, wasAssigned: true, isCopied: false });
       if (isLogin) this.#record(key, { dropped });
     }
+  }
+
+  /** Removes the pruned lists and objects to which the handler has added nothing. */
+  dropEmptied(): void {
+    for (const { parent, name, value } of this.#pruned.splice(0))
+      if (parent[name] === value && Object.keys(value).length === 0) Reflect.deleteProperty(parent, name);
   }
 
   /** Ends a save. Returns the keys that a new user's login has dropped, and whether each contained a flag. */
@@ -145,6 +155,20 @@ export class TrackedValues implements ProxyHandler<Values> {
       [use.isAssigned, use.dropped] = [false, null];
     }
     return dropped;
+  }
+
+  /** Removes `stored` from a field in place, because the handler may hold a reference to any part of it. */
+  #prune(parent: Values, name: string, stored: unknown, keepsEqual: boolean, keepsAssigned: boolean): void {
+    const value = parent[name];
+    if (!isObject(value) || !isObject(stored)) {
+      if (value === stored && !keepsEqual) Reflect.deleteProperty(parent, name);
+      return;
+    }
+    if (Array.isArray(value)) removeOnce(value, Object.values(stored));
+    else
+      for (const [field, { writable }] of Object.entries(Object.getOwnPropertyDescriptors(value)))
+        if (!(keepsAssigned && writable)) this.#prune(value, field, stored[field], keepsEqual, keepsAssigned);
+    this.#pruned.push({ parent, name, value });
   }
 
   #record(key: string, use: KeyUse): void {
@@ -174,23 +198,10 @@ function trackFields(object: unknown): void {
   Object.defineProperty(object, Symbol.for("nodejs.util.inspect.custom"), { value: () => ({ ...object }) });
 }
 
-/**
- * Returns the part of a value that isn't in `stored`. With `keepsFields`, an object also keeps its equal scalars, and
- * with `keepsAssigned`, the fields that were assigned.
- */
-function additions(value: unknown, stored: unknown, keepsFields: boolean, keepsAssigned: boolean): unknown {
-  if (!isObject(value) || !isObject(stored)) return value === stored && !keepsFields ? undefined : value;
-  if (Array.isArray(value)) {
-    const storedItems = new Set(Object.values(stored).map(encodeValue));
-    const items = value.filter((item) => !storedItems.has(encodeValue(item)));
-    return items.length === 0 ? undefined : items;
-  }
-  const fields = Object.entries(value).flatMap(([key, item]) => {
-    const isAssigned = keepsAssigned && Object.getOwnPropertyDescriptor(value, key)?.writable === true;
-    const added = isAssigned ? item : additions(item, stored[key], keepsFields, keepsAssigned);
-    return added === undefined ? [] : [[key, added] as const];
-  });
-  return fields.length === 0 ? undefined : Object.fromEntries(fields);
+/** Removes one equal item from a list for each stored one, so that an item that was added again stays. */
+function removeOnce(list: unknown[], stored: readonly unknown[]): void {
+  const remaining = Map.groupBy(stored, encodeValue);
+  list.splice(0, list.length, ...list.filter((item) => remaining.get(encodeValue(item))?.pop() === undefined));
 }
 
 /** Whether `value` lacks a Boolean that `stored` has, outside of a list. */
