@@ -169,6 +169,7 @@ class PreparedCall:
         if self.scope is not None:
             self.headers["Curfew-Request"] = self.scope.id
             self.scope.write_count += 1
+            self.scope.has_revoked |= call.method == "DELETE" or call.path.endswith(("/revoke", "/end"))
         self.seconds = min(settings.timeout, timeout_max.get())
         self.deadline = time.monotonic() + self.seconds
         self.is_probe = is_probing.get()

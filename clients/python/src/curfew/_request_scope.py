@@ -28,6 +28,7 @@ class RequestScope:
         self.started_at = time.monotonic()
         self.header = header
         self.write_count = 0
+        self.has_revoked = False
         self.is_ordered = is_ordered
         """Whether writes are ordered with revocations, which applies only until the response begins."""
 

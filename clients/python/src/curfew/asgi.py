@@ -16,9 +16,9 @@ from typing import Any, NoReturn, Unpack
 
 from ._request_scope import Header
 from .errors import CurfewError, LoginRequired, settings_error
-from .web import AsyncSession, PlainResponse, Web, WebOptions, WebRequest, caches, response_for_error
+from .web import AsyncSession, LoginState, PlainResponse, Web, WebOptions, WebRequest, caches, response_for_error
 from .web.devices import BODY_MAX, show_devices
-from .web.guard import LAYERS_MAX, Guard, guard_decorator, is_bound_to_its_name, refuse_unreachable_guards
+from .web.guard import LAYERS_MAX, Guard, guard_decorator, is_bound_to_its_name, layers, refuse_unreachable_guards
 from .web.nodes import log
 from .web.objects.asgi import AsgiSession, Headers, refuse_other_sessions
 from .web.objects.lifetime import Expiry
@@ -180,6 +180,7 @@ class _Response(_Connection):
         except Exception as error:
             is_handled = self._is_stopped or (self._is_replaced and isinstance(error, CurfewError))
             if not is_handled and (self._state.has_begun or not await self._send_error(error, [])):
+                _finish_error_pages(self._scope.get("app"))
                 raise
         finally:
             self._stop_watching()
@@ -224,28 +225,22 @@ class _Response(_Connection):
             return
         if self._state.has_login and self._watcher is None:
             self._watcher = asyncio.get_running_loop().call_later(WATCH_AFTER_SECONDS, self._watch)
-        await self._send_with_session_headers({**message, "headers": headers})
+        await _send_with_session_headers(self._state, self._send, {**message, "headers": headers})
 
     async def _send_error(self, error: BaseException | None, original_headers: Headers) -> bool:
         """Sends the response for a Curfew error. Returns whether one was sent."""
-        request, login_url = self._state.request, self._state.settings.login_url
+        state, request, login_url = self._state, self._state.request, self._state.settings.login_url
+        if self._object and state.login_changes and state.has_login:
+            await self._object.save(500)  # Any error page delivers the new login, which a value may restrict.
         if not isinstance(error, CurfewError) or (response := response_for_error(error, request, login_url)) is None:
             return False
         for name, value in original_headers:
             if name.startswith((b"access-control-", b"vary")):
                 response.headers[name.decode("latin-1")] = value.decode("latin-1")
-        await _reject(response, self._app, self._scope, self._receive, self._send_with_session_headers)
+        send = functools.partial(_send_with_session_headers, state, self._send)
+        await _reject(response, self._app, self._scope, self._receive, send)
         self._is_replaced = True
         return True
-
-    async def _send_with_session_headers(self, message: Any) -> None:
-        if message["type"] == "http.response.start":
-            changes, cookies = self._state.finish(_lookup(message["headers"]))
-            added = [*changes.items(), *(("set-cookie", cookie) for cookie in cookies)]
-            replaced = {name.lower().encode() for name in changes}
-            message["headers"] = [pair for pair in message["headers"] if pair[0] not in replaced]
-            message["headers"] += [(name.lower().encode(), value.encode("latin-1")) for name, value in added if value]
-        await self._send(message)
 
     def _watch(self) -> None:
         self._watcher = asyncio.create_task(self._cancel_when_session_ends())
@@ -320,6 +315,33 @@ class _Socket(_Connection):
         has_ended = isinstance(self._state.end, LoginRequired | None)
         self._is_stopped, self._code = True, _close_code(401 if has_ended else 503)
         await _close_socket(self._send, self._code, "the session has ended" if has_ended else "try again later")
+
+
+async def _send_with_session_headers(state: LoginState, send: Send, message: Any) -> None:
+    if message["type"] == "http.response.start":
+        changes, cookies = state.finish(_lookup(message["headers"]))
+        added = [*changes.items(), *(("set-cookie", cookie) for cookie in cookies)]
+        replaced = {name.lower().encode() for name in changes}
+        message["headers"] = [pair for pair in message["headers"] if pair[0] not in replaced]
+        message["headers"] += [(name.lower().encode(), value.encode("latin-1")) for name, value in added if value]
+    await send(message)
+
+
+def _finish_error_pages(app: Any) -> None:
+    """Starlette sends its 500 from outside all other middleware, so that page would lose the session's cookies."""
+    for layer in layers(getattr(app, "middleware_stack", None)):
+        if type(layer).__name__ == "ServerErrorMiddleware" and getattr(layer.handler, "func", None) is not _error_page:
+            render = layer.debug_response if layer.debug else layer.handler or layer.error_response
+            layer.handler, layer.debug = functools.partial(_error_page, render), False
+
+
+async def _error_page(render: Any, request: Any, error: Exception) -> Any:
+    response = await sys.modules["starlette.concurrency"].run_in_threadpool(render, request, error)
+    response = await response if inspect.isawaitable(response) else response
+    if (session := getattr(request.state, "curfew", None)) is None or session.state.has_begun:
+        return response
+    add_headers = functools.partial(_send_with_session_headers, session.state)
+    return lambda scope, receive, send: response(scope, receive, functools.partial(add_headers, send))
 
 
 def _close_code(status: int) -> int:

@@ -18,13 +18,15 @@ from django.contrib import auth
 from django.contrib.auth.tokens import default_token_generator
 from django.core.exceptions import SynchronousOnlyOperation
 from django.db import transaction
+from django.db.models.signals import pre_delete
 from django.http import StreamingHttpResponse
 from django.test import modify_settings, override_settings
+from django.test.utils import setup_test_environment, teardown_test_environment
 from django.utils.http import urlsafe_base64_encode
 from django_project import ENGINE, MIDDLEWARE, PASSWORD, Browser, new_user
 from proxy import Proxy
 
-from curfew import Client, LoginRequired, SettingsError, Unavailable
+from curfew import Client, LoginRequired, RequestRefused, SettingsError, Unavailable
 from curfew._request_scope import within
 from curfew.django_sessions import SessionStore as CurfewStore
 from curfew.django_sessions import WebSocketMiddleware
@@ -226,6 +228,25 @@ def test_change_of_a_user_outside_a_request(api: Client, change: str) -> None:
     assert renews(api, jwt) is not revokes
 
 
+@on_fake
+def test_user_in_another_database_is_a_different_user(api: Client) -> None:
+    jwt = jwt_of(Browser().log_in(user := new_user()))
+    pre_delete.send(type(user), instance=user, using="archive")
+    assert renews(api, jwt)
+
+
+@pytest.mark.parametrize("options", ["node"], indirect=True)
+def test_test_runner_revokes_only_its_own_logins(api: Client) -> None:
+    real = jwt_of(Browser().log_in(user := new_user()))
+    setup_test_environment()
+    try:
+        browser, other = Browser().log_in(user), jwt_of(Browser().log_in(user))
+        change_password(browser)
+        assert (renews(api, real), renews(api, other), browser.user_id) == (True, False, user.pk)
+    finally:
+        teardown_test_environment()
+
+
 class SessionStore(CurfewStore):
     """Makes this module a session engine."""
 
@@ -269,6 +290,17 @@ def test_bulk_update_is_noticed_by_the_next_request(api: Client, browser: Browse
 def test_login_does_not_overtake_a_revocation(api: Client, browser: Browser) -> None:
     user = new_user()
     browser(lambda request: (auth.login(request, user), revoke(api, user)))
+    assert (browser.response.status_code, browser.user_id) == (409, None)
+
+
+def test_request_does_not_restore_its_revoked_login(api: Client, browser: Browser) -> None:
+    def restore(request: Any) -> None:
+        with within(None):
+            api.revoke(session_id=request.curfew.session_id)
+        request.session.flush()
+        auth.login(request, user)
+
+    browser.log_in(user := new_user())(restore)
     assert (browser.response.status_code, browser.user_id) == (409, None)
 
 
@@ -374,15 +406,38 @@ def test_impersonation_keeps_the_lifetime_of_the_staff_members_cookie(browser: B
 
 
 def one_device(_request: Any, _user: Any) -> dict[str, Any]:
-    return {"tags": ["org:acme"], "sessions_per_user_max": 1, "sessions_per_user_tag": "org:acme"}
+    return {"factors": ["pwd"], "tags": ["org:acme"], "sessions_per_user_max": 1, "sessions_per_user_tag": "org:acme"}
 
 
-def test_impersonation_ignores_the_session_limit(options: dict[str, Any], browser: Browser) -> None:
+def test_impersonation_ignores_factors_and_the_session_limit(options: dict[str, Any], browser: Browser) -> None:
     staff, user = new_user(is_superuser=True), new_user()
     with override_settings(CURFEW={**options, "feed": False, "login_options": f"{__name__}.one_device"}):
         evicted, own_device = Browser().log_in(user), Browser().log_in(user)
         hijack(browser.log_in(staff), user)
         assert (evicted.user_id, own_device.user_id) == (None, user.pk)
+
+
+def reserved_claim(_request: Any, user: Any) -> dict[str, Any]:
+    return {} if user.is_superuser else {"claims": {"sub": "refused"}}
+
+
+def test_refused_impersonation_keeps_the_staff_members_login(
+    options: dict[str, Any], api: Client, browser: Browser
+) -> None:
+    staff, user = new_user(is_superuser=True), new_user()
+
+    def impersonate(request: Any) -> None:
+        with pytest.raises(RequestRefused):
+            request.curfew.login(str(user.pk), actor={"reason": "ticket 4711"}, claims={"sub": "refused"})
+
+    browser.log_in(staff)(impersonate)
+    assert (browser.response.status_code, browser.user_id) == (200, staff.pk)
+    with override_settings(CURFEW={**options, "feed": False, "login_options": f"{__name__}.reserved_claim"}):
+        browser = browser.copy()
+        browser.client.raise_request_exception = False
+        assert browser.send("post", "/hijack/acquire/", {"user_pk": user.pk}).status_code == 500
+        assert browser.user_id == staff.pk
+    assert not list(api.list(str(user.pk)))
 
 
 def test_impersonation_survives_a_receiver_that_saves(api: Client, browser: Browser) -> None:

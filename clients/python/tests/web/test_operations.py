@@ -36,6 +36,24 @@ def demote(web: Web, user_id: str) -> None:
     run(web.nodes.client.request("POST", "/v1/sessions/change", {"user_id": user_id, "claims": {"role": "guest"}}))
 
 
+@pytest.mark.parametrize("cause", ["revocation", "logout", "own revocation", "login", "step-up", "other user"])
+def test_request_does_not_restore_its_revoked_login(web: Web, cause: str) -> None:
+    client: Any = web.nodes.client
+    own = run(client.start(user_id := f"restored after {cause}"))
+    session, session_id = open_with(web, own["session_token"]), own["session"]["session_id"]
+    with within(session.state.request.scope if cause == "own revocation" else None):
+        if cause == "login":
+            run(client.start(user_id, replaces_token=own["session_token"]))
+        elif cause == "step-up":
+            run(client.change(session_id, add_factor={"method": "otp"}))
+        else:
+            run(client.revoke(session_id=session_id, reason=cause))
+    code = {"revocation": "request_superseded", "logout": "browser_logged_out"}.get(cause)
+    with pytest.raises(RequestRefused) if code else nullcontext() as failure:
+        run(session.login("bob" if cause == "other user" else user_id))
+    assert (failure and failure.value.code) == code
+
+
 @pytest.mark.parametrize("credential", ["session_token", "session_jwt"])
 def test_keep_this_follows_an_operation_that_the_session_has_survived(web: Web, credential: str) -> None:
     client: Any = web.nodes.client

@@ -137,10 +137,15 @@ class EngineSession(AsyncSession):
         if "actor" in options:
             options["actor"] = {"user_id": self.actor or self.state.logged_in().session.user_id, **options["actor"]}
         backend = store.get(auth.BACKEND_SESSION_KEY, settings.AUTHENTICATION_BACKENDS[0])
+        key, user = store.session_key, getattr(request, "user", None)
         auth.login(request, auth.get_user_model()._default_manager.get(pk=user_id), backend)
         if not options.pop("remember", True):
             store.set_expiry(0)
-        store.start(options)
+        try:
+            store.start(options)
+        except Exception:  # The response would otherwise save the user without the options, such as the actor.
+            request.session, request.user = type(store)(key), user
+            raise
 
 
 class _EngineData(DataStore):

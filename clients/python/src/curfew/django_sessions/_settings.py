@@ -1,6 +1,7 @@
 """The engine's settings, and the connection to the cluster that all of a process's stores share."""
 
 import functools
+import sys
 from typing import Any
 
 from django.apps import apps
@@ -9,11 +10,14 @@ from django.core.signals import setting_changed
 from django.dispatch import receiver
 from django.utils.module_loading import import_string
 
+from .. import _process
 from ..errors import settings_error
 from ..web import Web
 from ..web.state import Anonymous
 
 NAME = "curfew.django_sessions"
+TEST_ATTRIBUTE = "django_test"
+"""Marks the logins of a test run."""
 
 
 class EngineWeb(Web):
@@ -34,6 +38,12 @@ class EngineWeb(Web):
 @functools.cache
 def engine_web() -> EngineWeb:
     return EngineWeb(**getattr(settings, "CURFEW", {}))
+
+
+def is_test_run() -> bool:
+    """Whether Django's test runner is using a real cluster, whose users may have the same IDs as the test's."""
+    test_state = getattr(sys.modules.get("django.test.utils"), "_TestState", None)
+    return hasattr(test_state, "saved_data") and _process.fake_cluster is None
 
 
 @receiver(setting_changed)

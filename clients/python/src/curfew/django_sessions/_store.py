@@ -32,12 +32,14 @@ from ..web.session import LOGIN_OPTIONS
 from ..web.state import LoggedIn
 from ._keys import key_for, token_for
 from ._record import Record, run_write
-from ._settings import engine_web
+from ._settings import TEST_ATTRIBUTE, engine_web, is_test_run
 
 EXPIRES_KEY = "curfew:expires"
 EXPIRY_KEY = "_session_expiry"
 HIJACK_KEY = "hijack_history"
 """The users to whom django-hijack can return. The first is the staff member."""
+_OWN_LOGIN_OPTIONS = ("factors", "id_token", "sessions_per_user_max", "sessions_per_user_tag")
+"""These describe the user's own login, so an impersonation ignores them."""
 
 
 @dataclass
@@ -187,7 +189,9 @@ class SessionStore(SessionBase):
         if token is None:
             raise ValueError("a session key must consist of 20 to 256 lowercase letters and digits")
         options = {**self._login_options(user_id), **options} if user_id else {}
-        owner = str(options["actor"]["user_id"]) if "actor" in options else user_id
+        reject_unknown("login", options, LOGIN_OPTIONS - {"remember", "rotation"})
+        actor = options.pop("actor", None)
+        owner = str(actor["user_id"]) if actor else user_id
         flushed = self._exchange.flushed if self._exchange and user_id else []
         previous = next((each for each in flushed if each.owner["user_id"] == owner), None)
         if previous and (owner != user_id or "actor" in previous.session) and EXPIRY_KEY in previous.entries:
@@ -200,29 +204,38 @@ class SessionStore(SessionBase):
             record = Record.of(token, response, entries)
             if visitor:
                 visitor.end("new key")
-        elif previous and owner == user_id and "actor" in previous.session:  # The staff member returns.
+        elif owner != user_id:
+            flushed[:] = [each for each in flushed if each is not previous]
+            options |= {**fields, "actor": {"reason": actor["reason"]}, "remember": True}
+            record = Record.of(token, self._impersonate(user_id, options, previous), entries)
+        elif previous and "actor" in previous.session:  # The staff member returns.
             record = previous.with_new_token(previous.owner)
             record.write(entries, clear=True)
         else:
             fields |= {"visitor_token": visitor.token} if visitor else {}
             record = Record.of(token, self._log_in(user_id, options | fields, previous), entries)
-        if previous:
+        if previous in flushed:
             flushed.remove(previous)
         self.adopt(record)
         self._values.stored = {}
         self._values.mark_saved(entries)
 
     def _log_in(self, user_id: str, options: dict[str, Any], previous: Record | None) -> SessionAnswer:
-        actor, staff = options.pop("actor", None), None
-        reject_unknown("login", options, LOGIN_OPTIONS - {"remember", "rotation"})
-        if actor and str(actor["user_id"]) != user_id:  # Without a previous login of the actor, the login fails.
-            staff = previous.with_new_token(previous.owner).identity if previous else None
-            # An impersonation must not evict the user's own sessions.
-            options = {name: value for name, value in options.items() if not name.startswith("sessions_per_user_")}
-            options["actor"], options["remember"], previous = {"reason": actor["reason"]}, True, None
-        session = _session(self._exchange, staff)
+        session = _session(self._exchange, previous.identity if previous else None)
         fields = run(session.login_fields(options, {"idle_timeout_seconds": self._age()}))
-        return run_write(session.start(user_id, fields, previous.token if previous else None, None))
+        if is_test_run():
+            fields["attributes"][TEST_ATTRIBUTE] = True
+        replaced = previous.token if previous and "actor" not in options else None
+        return run_write(session.start(user_id, fields, replaced, None))
+
+    def _impersonate(self, user_id: str, options: dict[str, Any], previous: Record | None) -> SessionAnswer:
+        """Without a previous login of the staff member, this fails. If it fails otherwise, that login continues."""
+        staff = previous.with_new_token(previous.owner) if previous and "actor" in previous.session else previous
+        options = {name: value for name, value in options.items() if name not in _OWN_LOGIN_OPTIONS}
+        response = self._log_in(user_id, options, staff)
+        if staff:
+            staff.write({EXPIRES_KEY: None})  # Django no longer finds the session until the staff member returns.
+        return response
 
     def _login_options(self, user_id: str) -> dict[str, Any]:
         history, callback = self.get(HIJACK_KEY), engine_web().login_options

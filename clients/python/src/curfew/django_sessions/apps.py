@@ -6,11 +6,10 @@ from typing import Any
 
 from django.apps import AppConfig, apps
 from django.contrib.auth import get_user_model
-from django.db import transaction
+from django.db import router, transaction
 from django.db.models.signals import post_delete, post_save, pre_delete, pre_save
 
-from ..web.nodes import run
-from ._settings import NAME, engine_web
+from ._settings import NAME, TEST_ATTRIBUTE, engine_web, is_test_run
 from ._store import current_exchange, is_engine_active
 
 
@@ -32,8 +31,14 @@ class CurfewConfig(AppConfig):
             post_delete.connect(_after_change, model)
 
 
+def _has_logins(database: str) -> bool:
+    """Whether Django authenticates the users of this database. In another one, the same ID is a different user."""
+    model = get_user_model()
+    return is_engine_active() and database in (router.db_for_write(model), router.db_for_read(model))
+
+
 def _before_save(sender: Any, instance: Any, using: str, update_fields: Any, **_: object) -> None:
-    if not is_engine_active() or instance.pk is None or update_fields == {"last_login"}:
+    if not _has_logins(using) or instance.pk is None or update_fields == {"last_login"}:
         return
     if (old := sender._base_manager.using(using).filter(pk=instance.pk).first()) is None:
         return
@@ -46,8 +51,8 @@ def _before_save(sender: Any, instance: Any, using: str, update_fields: Any, **_
         _revoke_twice(instance, "password changed", new.get_session_auth_hash())
 
 
-def _before_delete(instance: Any, **_: object) -> None:
-    if is_engine_active():
+def _before_delete(instance: Any, using: str, **_: object) -> None:
+    if _has_logins(using):
         _revoke_twice(instance, "user deleted")
 
 
@@ -69,4 +74,10 @@ def _revoke(user_id: str, reason: str, session_hash: str | None) -> None:
     if exchange and session_hash and store.record and store.record.session["user_id"] == user_id:
         exchange.kept[store] = user_id, session_hash
         kept["except_session_id"] = store.record.session["session_id"]
-    run(engine_web().nodes.client.revoke(user_id=user_id, reason=reason, **kept))
+    client = engine_web().nodes.blocking_client
+    if not is_test_run():
+        client.revoke(user_id=user_id, reason=reason, **kept)
+        return
+    for session in list(client.list(user_id, **kept)):
+        if TEST_ATTRIBUTE in session["attributes"]:
+            client.revoke(session_id=session["session_id"], reason=reason)

@@ -145,8 +145,8 @@ class Routes:
             session["provisional_user_id"] = members["user_id"]
         if actor := members.get("actor"):
             staff = self._find_active_session(actor).session
-            if not actor.get("reason"):
-                raise _invalid_field("actor requires a reason")
+            if not actor.get("reason") or session["factors"]:
+                raise _invalid_field("actor requires a reason and excludes factors")
             session["actor"] = {"reason": actor["reason"], **{name: staff[name] for name in ("user_id", "session_id")}}
         if "user_id" not in members and (members.get("tags") or "max_age_seconds" in members):
             raise _invalid_field("tags and max_age_seconds require user_id")

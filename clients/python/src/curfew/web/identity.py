@@ -16,7 +16,7 @@ from ..verified import VerifiedSession, peek_claims
 from ..verifier import FeedlessVerifier, LazyVerifier, credential_error, decode_unverified
 from .memory import Memory, parse_time
 from .nodes import BackgroundCalls, BlockingNodes, Nodes, log, run
-from .state import LoggedIn, login_required
+from .state import LoggedIn, Provisional, login_required
 
 REPLACED = "new login in the same browser"
 """The revocation reason when a login replaces the browser's previous session."""
@@ -161,9 +161,11 @@ class Identifier:
         if identity.token is not None:
             await self.read_latest(nodes, identity)
 
-    async def read_latest(self, nodes: Nodes, identity: LoggedIn) -> SessionAnswer:
+    async def read_latest(self, nodes: Nodes, identity: LoggedIn | Provisional) -> SessionAnswer:
         """Checks a token or a JWT with a quorum."""
-        credential: Any = {"session_token": identity.token} if identity.token else {"session_jwt": identity.jwt}
+        credential: Any = {"session_token": identity.token}
+        if isinstance(identity, LoggedIn) and identity.token is None:
+            credential = {"session_jwt": identity.jwt}
         try:
             return await nodes.write(nodes.client.authenticate(**credential, consistency="strict"))
         except LoginRequired:

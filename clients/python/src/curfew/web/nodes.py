@@ -85,7 +85,7 @@ class BlockingNodes(Nodes):
 
     def __init__(self, client: Client, breaker: _process.PerProcess[CircuitBreaker]) -> None:
         super().__init__(_BlockingClient(client), breaker)
-        self.close = client.close
+        self.blocking_client, self.close = client, client.close
 
     async def _wait(self, future: Future[Any], work: Steps[None] | None) -> None:
         if work is not None:

@@ -24,7 +24,7 @@ from .guard import Guard, GuardOptions, reject_unknown
 from .identity import OUTDATED, REPLACED, is_over, token_error
 from .memory import Lifetime
 from .nodes import Nodes, Steps, run
-from .responses import StepUpNeeded, cross_site_error
+from .responses import SUPERSEDED_DETAIL, StepUpNeeded, cross_site_error
 from .state import Anonymous, LoggedIn, LoginState, Provisional, Unchecked, blocking, login_required, tracked
 from .streams import Watch
 
@@ -254,14 +254,30 @@ class AsyncSession(SessionAttributes, Watch):
         elif previous is not None and "data" not in fields:
             fields["inherit_data"] = True
         scope = self.state.request.scope
+        if fields.pop("ignore_overlap", False):
+            scope = scope.restarted(is_ordered=False)
+        elif self.state.user_id == user_id and not (self.state.login_changes or scope.has_revoked):
+            await self._refuse_revival(self.state.login)
         try:
-            with within(scope.restarted(is_ordered=False) if fields.pop("ignore_overlap", False) else scope):
+            with within(scope):
                 return await self.nodes.write(self.nodes.client.start(user_id, **fields))
         except RequestRefused as error:
             if match := re.match(r'audience: .* have the audience "(.+)"', str(error)):
                 problem = f"sessions of this API key have the audience {match[1]}, and no other"
                 raise settings_error(f"{problem}; set CURFEW_AUDIENCE to {match[1]}") from None
             raise _name_large_field(error, fields) from None
+
+    async def _refuse_revival(self, login: Any) -> None:
+        """Keeps a slow request from restoring its own login after someone else has revoked that one session."""
+        try:
+            await self.web.identifier.read_latest(self.nodes, login)
+        except CurfewError as error:
+            if isinstance(error, Unavailable):
+                raise
+            if error.code == "session_revoked" and not error.is_replaced:
+                is_logout = error.end_reason is not None and error.end_reason.reason == "logout"
+                code = "browser_logged_out" if is_logout else "request_superseded"
+                raise RequestRefused(SUPERSEDED_DETAIL, code=code, status=409) from None
 
     async def _copy_data(self) -> dict[str, str]:
         """Returns the login field for data that a node can't find, because the request has only a JWT."""

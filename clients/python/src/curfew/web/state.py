@@ -137,6 +137,13 @@ class LoginState:
         return login if isinstance(login := self.login, LoggedIn) else None
 
     @property
+    def user_id(self) -> str | None:
+        """The ID of the user, even a guessed one."""
+        if isinstance(login := self.login, Provisional):
+            return login.user_id
+        return login.session.user_id if isinstance(login, LoggedIn) else None
+
+    @property
     def refused(self) -> LoginRequired | None:
         """Why the credential was rejected."""
         return login.error if isinstance(login := self.login, Ended) else None

@@ -67,7 +67,7 @@ class SessionObject(Framework):
         stored = {key: text for key, text in entries.items() if not key.startswith(RESERVED_PREFIX)}
         logins = self._drop_unbacked_users(stored)
         if deadlines.has_passed(state.cookies if deadlines.remember_me and state.by_cookie else None):
-            has_user = any(login.user_id == self._current_user_id() for login in logins)
+            has_user = any(login.user_id == self.state.user_id for login in logins)
             if (has_user or deadlines.remember_me) and not deadlines.remembered and state.has_login:
                 await self._revoke("session lifetime exceeded", is_stale=True)
                 state.login = Ended(token_error("session_expired"))
@@ -81,7 +81,7 @@ class SessionObject(Framework):
 
     def _drop_unbacked_users(self, stored: dict[str, str]) -> list[Login]:
         """Returns the logins that remain."""
-        is_full, user_id = self.state.identity is not None, self._current_user_id()
+        is_full, user_id = self.state.identity is not None, self.state.user_id
         users = {key: self.values.decode(text) for key, text in stored.items() if self._may_hold_user(key)}
         logins = find_logins(users, self._user_key) if users else []
         for login in logins.copy():
@@ -94,7 +94,7 @@ class SessionObject(Framework):
         return logins
 
     def _note_login(self, logins: list[Login]) -> None:
-        self._user_id, self._login_changes = self._current_user_id(), self.state.login_changes
+        self._user_id, self._login_changes = self.state.user_id, self.state.login_changes
         self._user_paths, self._logout_requested_at, self._remember = _paths_of(logins, self._user_id), None, ()
         self._cookie_seconds = self._deadlines.cookie_seconds(self.values)
 
@@ -137,7 +137,7 @@ class SessionObject(Framework):
             return
         with contextlib.suppress(TypeError):  # The handler may still be building the user.
             logins = self._logins()
-            if self._user_id != self._current_user_id():
+            if self._user_id != self.state.user_id:
                 self._start_over()
             elif logins and logins[0].user_id != self._user_id and self._has_left(logins):
                 self.request_logout()
@@ -209,7 +209,7 @@ class SessionObject(Framework):
 
     def _has_left(self, logins: list[Login]) -> bool:
         """Whether the handler has cleared the object, or removed or replaced its user."""
-        state, user_id = self.state, self._current_user_id()
+        state, user_id = self.state, self.state.user_id
         paths, login = _paths_of(logins, user_id), next(iter(logins), None)
         if self._logout_requested_at == state.login_changes:
             return not (state.login_changes and paths)
@@ -235,7 +235,7 @@ class SessionObject(Framework):
 
     async def _apply_logout(self, logins: list[Login], has_left: bool) -> Login | None:
         """Returns the login in the object, unless the current session already stands for it."""
-        state, values, user_id = self.state, self.values, self._current_user_id()
+        state, values, user_id = self.state, self.values, self.state.user_id
         if has_left or values.is_cleared or self._user_id not in (None, user_id):
             self._start_over()
             logins[:] = self._logins()
@@ -265,7 +265,7 @@ class SessionObject(Framework):
         is_rolling = is_persistent and self.lifetime.is_rolling
         is_renewed = is_activity and (values.modified or state.has_written_data or is_rolling)
         # A node passes no data from one user to another.
-        is_new = login is not None and (has_left or self._current_user_id() not in (None, login.user_id))
+        is_new = login is not None and (has_left or self.state.user_id not in (None, login.user_id))
         clear = is_new or (values.is_cleared and (login is not None or state.has_login))
         changes = values.changes(is_new=is_new)
         if self._sent and not clear:
@@ -306,11 +306,6 @@ class SessionObject(Framework):
                 else:
                     await session.web.identifier.by_token(session.nodes, token, touch=False)
                 state.cookies.renewal = state.cookies.restart(token, max_age)
-
-    def _current_user_id(self) -> str | None:
-        if isinstance(login := self.state.login, Provisional):
-            return login.user_id
-        return identity.session.user_id if (identity := self.state.identity) else None
 
 
 class _Closed(Framework):
