@@ -3,7 +3,7 @@
 use crate::handle::StoredSessions;
 use curfew_model::command::{Command, PutCondition, RemoveCondition, StoreSession};
 use curfew_model::domain::Session;
-use curfew_service::error::{Kind, Problem};
+use curfew_service::error::{Kind, Problem, problems};
 use curfew_service::sessions::login_field::ValidField;
 
 impl StoredSessions<'_> {
@@ -29,18 +29,21 @@ impl StoredSessions<'_> {
             }
             Err(problem) => Err(problem),
         };
-        if (result.as_ref()).is_err_and(|problem| problem.kind() == Kind::InvalidField) {
-            self.catch_up().await?;
-            let must_end = |session: &Session| {
-                session.user_id.is_some()
-                    && (session.user_id != put.user_id || session.login().is_none())
-            };
-            if let Some(login) = current()?.filter(|session| must_end(session)) {
-                self.audit_revocations([&login].into_iter());
-                let end = self.remove_command(&login, RemoveCondition::Always);
-                self.write(Command::EndStoredSession(end)).await?;
-            }
+        let problem = match result {
+            Err(problem) if problem.kind() == Kind::InvalidField => problem,
+            result => return result,
+        };
+        self.catch_up().await?;
+        let must_end = |session: &Session| {
+            session.user_id.is_some()
+                && (session.user_id != put.user_id || session.login().is_none())
+        };
+        if let Some(login) = current()?.filter(|session| must_end(session)) {
+            self.audit_revocations([&login].into_iter());
+            let end = self.remove_command(&login, RemoveCondition::Always);
+            self.write(Command::EndStoredSession(end)).await?;
         }
-        result
+        // Laravel would ignore an ordinary error.
+        Err(problems::late_save().with_detail(problem.detail().to_owned()))
     }
 }

@@ -347,17 +347,17 @@ fn invalid_field_is_refused_by_name() {
     ] {
         let reply = app.save_field(&key, &with(&field, &changes));
         assert!(
-            reply.starts_with("-ERR") && reply.contains(member),
+            reply.starts_with("-LATESAVE") && reply.contains(member),
             "{changes}: {reply}"
         );
         assert_eq!(app.jwt(&key)["role"], "admin");
     }
     let invalid = json!({"user_id": "bob", "login_id": new_key(), "tag": "org:a"});
-    assert!(app.save_field(&key, &invalid).starts_with("-ERR"));
+    assert!(app.save_field(&key, &invalid).starts_with("-LATESAVE"));
     assert!(!app.exists(&key), "the previous user is still logged in");
 
     let bare = app.store(&json!({"passport": {"user": "bob"}}));
-    assert!(app.save_field(&bare, &invalid).starts_with("-ERR"));
+    assert!(app.save_field(&bare, &invalid).starts_with("-LATESAVE"));
     assert!(!app.exists(&bare));
 }
 
