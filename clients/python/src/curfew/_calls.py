@@ -106,8 +106,9 @@ def get(session_id: str) -> Call[SessionAnswer]:
     return Call("GET", f"/v1/sessions/{_path_segment(session_id)}")
 
 
-def list_page(user_id: str | OMITTED, selector: Mapping[str, Any], status: str, cursor: str | None) -> Call:
-    query = {**selector} if user_id is OMITTED else {"user_id": user_id, **selector}
+def list_page(user_id: str | OMITTED, options: Mapping[str, Any], cursor: str | None) -> Call:
+    query = {**options} if user_id is OMITTED else {"user_id": user_id, **options}
+    status = query.pop("status", "active")
     check_selector(query)
     if query.keys() == {"user_id"}:
         path, query = f"/v1/users/{_path_segment(query['user_id'])}/sessions", {"status": status}

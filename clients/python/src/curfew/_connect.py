@@ -1,6 +1,6 @@
 """Opens a TCP connection before a deadline. The system's resolver has no timeout, so it runs in another thread."""
 
-import functools
+import contextlib
 import ipaddress
 import socket
 import time
@@ -37,18 +37,14 @@ def seconds_until(deadline: float) -> float:
 
 
 def _resolve(host: str, port: int, deadline: float) -> Any:
-    lookups, own = _lookups.get(), Future[Any]()
-    if (future := lookups.setdefault((host, port), own)) is own:
-        look_up = functools.partial(_look_up, host, port, own)
+    with contextlib.suppress(ValueError):  # Only a name needs a lookup.
+        return socket.getaddrinfo(str(ipaddress.ip_address(host)), port, type=socket.SOCK_STREAM)
+    own = Future[Any]()
+    if (future := _lookups.get().setdefault((host, port), own)) is own:
         try:
-            ipaddress.ip_address(host)
-        except ValueError:
-            try:
-                start_thread("curfew-resolver", look_up)
-            except RuntimeError:  # The platform has no threads, or Python is shutting down.
-                look_up()
-        else:
-            look_up()
+            start_thread("curfew-resolver", lambda: _look_up(host, port, own))
+        except RuntimeError:  # The platform has no threads, or Python is shutting down.
+            _look_up(host, port, own)
     return future.result(seconds_until(deadline))
 
 

@@ -117,15 +117,15 @@ class CurfewMiddleware:
         return Web(**options)
 
     async def _check_app(self, scope: Scope) -> None:
-        checks_caches = self._web.check_caches
+        web = self._web
         refuse_unreachable_guards(self._app, scope.get("app"))
         if self._stores_session:
             refuse_other_sessions(self._app, scope.get("app"))
         if "litestar" in sys.modules:
             caches.patch_litestar()
-            if checks_caches:
+            if web.check_caches:
                 await caches.check_litestar()
-                self._web.check_caches = False
+                web.check_caches = False
 
     async def _serve_lifespan(self, scope: Scope, receive: Receive, send: Send) -> None:
         try:
@@ -169,8 +169,8 @@ class _Response(_Connection):
     """Whether a Curfew error response replaced the application's response."""
 
     async def serve(self) -> None:
-        handlers, self._task = self._session.web.handlers.get(), asyncio.current_task()
-        handlers.add(self._state)
+        self._task = asyncio.current_task()
+        self._session.web.handlers.get().add(self._state)
         try:
             await self._app(self._scope, self._receive, self._forward)
         except asyncio.CancelledError:
@@ -184,7 +184,6 @@ class _Response(_Connection):
                 raise
         finally:
             self._stop_watching()
-            handlers.discard(self._state)
             await self._save_logout()
             if self._object is not None:
                 self._object.close()
@@ -232,7 +231,7 @@ class _Response(_Connection):
         state, request, login_url = self._state, self._state.request, self._state.settings.login_url
         if self._object and state.login_changes and state.has_login:
             await self._object.save(500)  # Any error page delivers the new login, which a value may restrict.
-        if not isinstance(error, CurfewError) or (response := response_for_error(error, request, login_url)) is None:
+        if (response := response_for_error(error, request, login_url)) is None:
             return False
         for name, value in original_headers:
             if name.startswith((b"access-control-", b"vary")):
@@ -284,7 +283,7 @@ class _Socket(_Connection):
         except Exception as error:
             if self._is_stopped:
                 return
-            if not isinstance(error, CurfewError) or not (response := response_for_error(error, self._state.request)):
+            if not (response := response_for_error(error, self._state.request)):
                 raise
             if self._state.has_begun:
                 await _close_socket(self._forward, _close_code(response.status))

@@ -32,6 +32,13 @@ class Selector(TypedDict, total=False):
     except_session_id: str
 
 
+class ListOptions(Selector, total=False):
+    """The options of :meth:`Client.list`."""
+
+    status: Literal["active", "all"]
+    """Default: ``active``."""
+
+
 class ClaimsOptions(Selector, total=False):
     """The options of :meth:`Client.change_claims`."""
 
@@ -93,17 +100,11 @@ class Client:
         """Returns a session, even if it has ended."""
         return self._call(calls.get(session_id))
 
-    def list(
-        self,
-        user_id: str | OMITTED = OMITTED,
-        *,
-        status: Literal["active", "all"] = "active",
-        **selector: Unpack[Selector],
-    ) -> Iterator[Session]:
+    def list(self, user_id: str | OMITTED = OMITTED, **options: Unpack[ListOptions]) -> Iterator[Session]:
         """Yields the sessions of a user, a ``tag``, or a ``provider``, oldest first."""
         cursor = None
         while True:
-            page = self._call(calls.list_page(user_id, selector, status, cursor))
+            page = self._call(calls.list_page(user_id, options, cursor))
             yield from page["sessions"]
             if (cursor := page["next_cursor"]) is None:
                 return
@@ -183,17 +184,11 @@ class AsyncClient:
         """See :meth:`Client.get`."""
         return await self._call(calls.get(session_id))
 
-    async def list(
-        self,
-        user_id: str | OMITTED = OMITTED,
-        *,
-        status: Literal["active", "all"] = "active",
-        **selector: Unpack[Selector],
-    ) -> AsyncIterator[Session]:
+    async def list(self, user_id: str | OMITTED = OMITTED, **options: Unpack[ListOptions]) -> AsyncIterator[Session]:
         """See :meth:`Client.list`."""
         cursor = None
         while True:
-            page = await self._call(calls.list_page(user_id, selector, status, cursor))
+            page = await self._call(calls.list_page(user_id, options, cursor))
             for session in page["sessions"]:
                 yield session
             if (cursor := page["next_cursor"]) is None:

@@ -100,18 +100,15 @@ class CurfewMiddleware:
         return self._serve(request) if self._is_async else run(self._serve(request))
 
     async def _serve(self, request: Any) -> Any:
-        web, web_request, handlers = self._web, _request(request), self._web.handlers.get()
+        web, web_request = self._web, _request(request)
         with web_request.scope:
             state = await web.enter_or_defer(web_request, self._nodes)
             if state.refusal and response_for_error(state.refusal, web_request) is None:
                 raise state.refusal
             request.curfew = DjangoSession(web, EngineState(request, state) if self._has_engine else state)
-            handlers.add(request.curfew.state)
-            try:
-                response = await (self._call_with_engine if self._has_engine else self._call_view)(request)
-                return self._finish_response(request, response)
-            finally:
-                handlers.discard(request.curfew.state)
+            web.handlers.get().add(request.curfew.state)
+            response = await (self._call_with_engine if self._has_engine else self._call_view)(request)
+            return self._finish_response(request, response)
 
     async def _call_view(self, request: HttpRequest) -> Any:
         return await self._get_response(request) if self._is_async else self._get_response(request)
@@ -133,20 +130,17 @@ class CurfewMiddleware:
             _reject_guard_above_route(shared)
         if rest_framework := sys.modules.get("curfew.rest_framework"):
             rest_framework.refuse_unread_permission(view)
-        rejection = request.curfew.state.refusal
-        return None if rejection is None else self.process_exception(request, rejection)
+        return self.process_exception(request, request.curfew.state.refusal)
 
-    def process_exception(self, request: HttpRequest, exception: Exception) -> HttpResponse | None:
+    def process_exception(self, request: Request, exception: Exception | None) -> HttpResponse | None:
         """Converts an uncaught Curfew error into a response."""
-        if not isinstance(exception, CurfewError):
-            return None
-        response = response_for_error(exception, _request(request), self._web.login_url)
+        response = response_for_error(exception, request.curfew.state.request, self._web.login_url)
         return response and HttpResponse(response.body, status=response.status, headers=response.headers)
 
     def _finish_response(self, request: Any, response: Any) -> Any:
         session, state = request.curfew, request.curfew.state
         error = state.refusal or (state.error if response.status_code == 500 else None)
-        rejection = error and self.process_exception(request, error)
+        rejection = self.process_exception(request, error)
         if rejection and rejection.status_code != response.status_code:
             for name, value in response.items():
                 if name.lower().startswith(("access-control-", "vary")):

@@ -88,7 +88,8 @@ class Curfew:
         app.app_ctx_globals_class = globals_class
         app.url_value_preprocessors.setdefault(None, []).insert(0, self._prepare)
         app.before_request(self._before_request)
-        app.after_request(_after_request)
+        if not self._session_option:  # Otherwise, the session interface always finishes the response.
+            app.after_request(_after_request)
         app.teardown_request(_teardown)
         app.register_error_handler(CurfewError, self._handle_error)
         if self._session_option or type(app.session_interface) in (SecureCookieSessionInterface, _Sessions):
@@ -268,7 +269,7 @@ def _finish(session: Session, response: Response, failed_save: CurfewError | Non
     state, headers = session.state, response.headers
     # Some extensions, such as Flask-RESTful, handle errors themselves.
     error = failed_save or (state.error if response.status_code == 500 else None)
-    if error_response := error and response_for_error(error, state.request):
+    if error_response := response_for_error(error, state.request):
         response.data, response.status_code, error_headers = error_response
         for name in ("Location", "Content-Encoding", "Content-Disposition", "ETag"):
             headers.remove(name)
@@ -297,10 +298,8 @@ def _teardown(error: BaseException | None) -> None:
         # A thread with a copy of the context tears it down too, possibly while the handler is still running.
         if "request" in vars(visit) and (error or visit.session is None or visit.session.state.has_begun):
             visit.request.scope.close()
-        if visit.session is not None:
-            visit.session.web.handlers.get().discard(visit.session.state)
-            if error and visit.values is not None:  # Flask may have skipped the save.
-                run(visit.values.owner.save_logout(has_failed=True))
+        if error and visit.session is not None and visit.values is not None:  # Flask may have skipped the save.
+            run(visit.values.owner.save_logout(has_failed=True))
     # Socket.IO would otherwise keep broadcasting to a client whose `connect` handler raised.
     if event is not None and request.event["message"] == "connect" and event.session.state.error:
         _current_app().extensions["socketio"].server.disconnect(request.sid, namespace=request.namespace)

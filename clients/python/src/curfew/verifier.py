@@ -55,6 +55,8 @@ class Verifier:
     """
 
     _starts_eagerly = True
+    has_feed = True
+    """Internal. Without the feed, a verifier stays stale, so the web integrations ask a node instead."""
 
     def __init__(self, **options: Unpack[SettingsOptions]) -> None:
         self._settings = Settings.load(**options)
@@ -67,7 +69,7 @@ class Verifier:
     def _ensure_subscription(self) -> Subscription:
         """Returns this process's subscription, starting it if necessary."""
         subscription = self._subscription.get()
-        if not (subscription.has_started or self._is_closed or _process.is_uwsgi_master()):
+        if self.has_feed and not (subscription.has_started or self._is_closed or _process.is_uwsgi_master()):
             subscription.start(is_late=True)
         return subscription
 
@@ -88,12 +90,7 @@ class Verifier:
         feed = subscription.feed
         if self._starts_eagerly:
             subscription.wait_for_start()
-        try:
-            return feed.core.verify(jwt, feed.clocks.read())
-        except Refused:
-            if feed.core.keys_due:
-                feed.requests_due.set()
-            raise
+        return feed.core.verify(jwt, feed.clocks.read())
 
     def watch(self, session: VerifiedSession, callback: Callable[[str], object]) -> Callable[[], None]:
         """Calls ``callback`` once when the session is revoked, for example to close a WebSocket.
@@ -117,7 +114,7 @@ class Verifier:
             Unavailable: The verifier is not ready after ``timeout`` seconds. The message explains why.
             ApiKeyRefused: All nodes rejected the API key.
         """
-        if not _process.is_uwsgi_master():
+        if not (self.has_feed and _process.is_uwsgi_master()):
             self._wait_until_ready(self._feed, timeout)
             return
         temporary = Subscription(self._settings)  # No thread may be running when uWSGI forks its workers.
@@ -130,7 +127,7 @@ class Verifier:
     def _wait_until_ready(self, feed: Feed, timeout: float) -> None:
         deadline = time.monotonic() + timeout
         with feed.changed:
-            while not feed.is_ready():
+            while self.has_feed and not feed.is_ready():
                 if feed.key_rejection_status == 403:
                     message = "the API key lacks the scope revocations:read; create another one with this scope"
                     raise ApiKeyRefused(message, code="insufficient_scope", status=403)
@@ -197,12 +194,7 @@ class LazyVerifier(Verifier):
         now = feed.clocks.read()
         if core.accept_seconds and not core.is_fresh(now):
             raise Refused("the verifier may have missed revocations", code="verifier_stale", status=503)
-        try:
-            return core.verify(jwt, now), core.verified_at_ms / 1000
-        except Refused:
-            if core.keys_due:
-                feed.requests_due.set()
-            raise
+        return core.verify(jwt, now), core.verified_at_ms / 1000
 
     def verify_without_lease(self, jwt: str) -> VerifiedSession:
         """Checks everything that is known while the verifier is stale. The key may not be, so a node must agree."""
@@ -243,20 +235,6 @@ class LazyVerifier(Verifier):
         """Returns the later of the wall clock and cluster time in Unix seconds, so a slow clock can't delay expiry."""
         feed = self._feed
         return max(time.time(), feed.core.now_ms(feed.clocks.read()) / 1000)
-
-
-class FeedlessVerifier(LazyVerifier):
-    """A verifier that is stale until ``has_feed`` is set, so the web integrations ask a node instead."""
-
-    has_feed = False
-
-    def _ensure_subscription(self) -> Subscription:
-        return super()._ensure_subscription() if self.has_feed else self._subscription.get()
-
-    def ready(self, timeout: float = 10.0) -> None:
-        """Returns immediately if there is no feed to wait for."""
-        if self.has_feed:
-            super().ready(timeout)
 
 
 def decode_unverified(jwt: str) -> VerifiedSession:

@@ -29,14 +29,10 @@ class Reading(NamedTuple):
     """The number of wall clock jumps so far. A jump invalidates earlier leases."""
 
 
-def _boot_clock() -> Callable[[], int]:
-    """The clock of :attr:`Reading.boot_us`, in nanoseconds."""
-    # On macOS, CLOCK_MONOTONIC includes sleep, but time.monotonic_ns() does not. Windows has only the latter.
-    clock = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
-    return time.monotonic_ns if clock is None else partial(time.clock_gettime_ns, clock)
-
-
-boot_ns = _boot_clock()
+# On macOS, CLOCK_MONOTONIC includes sleep, but time.monotonic_ns() does not. Windows has only the latter.
+_CLOCK = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
+boot_ns: Callable[[], int] = time.monotonic_ns if _CLOCK is None else partial(time.clock_gettime_ns, _CLOCK)
+"""The clock of :attr:`Reading.boot_us`, in nanoseconds."""
 
 
 class Clocks:

@@ -7,6 +7,7 @@ sees at least the revocations that were known when it read the clocks.
 Verifying threads take no lock. The caller must serialize updates.
 """
 
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
@@ -53,12 +54,7 @@ class CachedJwt:
 
 class Core:
     def __init__(
-        self,
-        issuer: str | None,
-        audience: str,
-        leeway_seconds: int,
-        clocks: Clocks,
-        other_issuers: tuple[str, ...] = (),
+        self, issuer: str | None, audience: str, leeway_seconds: int, clocks: Clocks, other_issuers: Sequence[str] = ()
     ) -> None:
         self.discovers_issuer = issuer is None
         self.issuers: tuple[str, ...] = () if issuer is None else (issuer, *other_issuers)
@@ -74,6 +70,8 @@ class Core:
         self.key_fetches_requested = 1
         self.key_changes = 0
         """Counts key changes, to detect a key set response that may predate one."""
+        self.on_keys_due: Callable[[], object] = bool
+        """Called when a JWT needs a key or an issuer that has yet to be fetched."""
         self._key_fetches_completed = 0
         self._clocks = clocks
         self._time = ClusterTime(0, 0)
@@ -125,11 +123,6 @@ class Core:
             raise self._stale_error(now)
         return VerifiedSession(claims.user_id, claims.session_id, claims.all, claims.kid)
 
-    def revocation_code(self, claims: Claims) -> str | None:
-        """Returns the error code if an accepted JWT has since been revoked. Session changes are ignored."""
-        code = self.revocations.code(claims)
-        return None if code == "session_changed" else code
-
     def _accepts_while_stale(self, lease: Lease, now: Reading) -> bool:
         accept_us = self.accept_seconds * 1_000_000
         return accept_us > 0 and lease is not NO_LEASE and lease.expired_for_us(now) < accept_us
@@ -172,6 +165,7 @@ class Core:
             self._unknown_key_at_us = now.boot_us
             self.key_fetches_requested += 1
         if self.keys_due:
+            self.on_keys_due()
             return self._stale_error(now, "the verifier does not know the key or the issuer of the JWT yet")
         return _rejection("token_invalid", message)
 
@@ -225,7 +219,7 @@ class Core:
 
     def sweep(self, now: Reading) -> bool:
         """Deletes a batch of expired revocations. Returns whether there were any."""
-        return self.revocations.sweep(now.boot_us, self._expired_before_us(now), self.keys.kids)
+        return self.revocations.sweep(now.boot_us, self._expired_before_us(now), frozenset(self.keys))
 
     def retained_count(self, now: Reading) -> int:
         return self.revocations.count(self._expired_before_us(now))

@@ -49,6 +49,7 @@ class Feed:
         """Notified when the verifier may have become fresh or has a new error to report."""
         self.requests_due = threading.Event()
         """Set when an acknowledgement or a key fetch may be due."""
+        self.core.on_keys_due = self.requests_due.set
         self.should_stop = False
         self.threads: list[threading.Thread] = []
         self._pid = os.getpid()
@@ -61,11 +62,8 @@ class Feed:
 
     @property
     def _headers(self) -> dict[str, str]:
-        return {
-            "Authorization": f"Bearer {self.credentials.api_key.value}",
-            "Cache-Control": "no-cache",
-            "Curfew-Scopes": SCOPES,
-        }
+        authorization = f"Bearer {self.credentials.api_key.value}"
+        return {"Authorization": authorization, "Cache-Control": "no-cache", "Curfew-Scopes": SCOPES}
 
     @property
     def is_closed(self) -> bool:

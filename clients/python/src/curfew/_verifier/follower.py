@@ -6,7 +6,7 @@ from .._http import NodeError, Stream
 from .feed import Feed, StatusError, log
 from .messages import FeedError
 from .nodes import Nodes, idle_timeout_seconds
-from .probe import NodeProbe, StreamHealth
+from .probe import NodeProbe
 
 HEARTBEAT_MS = 250
 """The default heartbeat interval of a node."""
@@ -17,12 +17,7 @@ FULL_PAUSE_SECONDS = 10.0
 
 
 class BetterNodeError(Exception):
-    """The stream is silent or lagging, and the probe found a better node."""
-
-    def __init__(self, node: str, *, is_behind: bool) -> None:
-        super().__init__("it is not up to date" if is_behind else "it stopped sending events")
-        self.node = node
-        self.is_behind = is_behind
+    """The stream is silent or lagging. The arguments are the better node, and whether the stream is lagging."""
 
 
 class ResyncError(Exception):
@@ -53,9 +48,8 @@ class Follower:
                 self._follow(node)
                 reason = "the stream has ended"
             except BetterNodeError as error:
-                better_node = error.node
-                is_behind = error.is_behind
-                reason = str(error)
+                better_node, is_behind = error.args
+                reason = "it is not up to date" if is_behind else "it stopped sending events"
                 self._stale_node_count += is_behind
             except ResyncError:
                 # Stay on this node, because the next one may still belong to the old cluster.
@@ -141,24 +135,23 @@ class Follower:
     def _read(self, node: str, stream: Stream) -> None:
         """Reads a stream to its end, while a node probe watches it."""
         feed = self._feed
-        opened_us = feed.clocks.read().boot_us
-        health = StreamHealth(self._nodes.failover_order(), stream.interrupt, opened_us)
-        feed.start_thread("curfew-probe", NodeProbe(feed, health).run)
+        probe = NodeProbe(feed, self._nodes.failover_order(), stream.interrupt)
+        feed.start_thread("curfew-probe", probe.run)
         try:
             for data in stream.read():
-                self._receive(node, data, opened_us, health)
+                self._receive(node, data, probe)
                 if feed.is_closed:
                     return
         except NodeError:
-            if health.better_node is None:
+            if probe.better_node is None:
                 raise
         finally:
-            health.is_closed = True
-            health.changed.set()
-        if health.better_node is not None:
-            raise BetterNodeError(health.better_node, is_behind=health.is_behind)
+            probe.is_closed = True
+            probe.changed.set()
+        if probe.better_node is not None:
+            raise BetterNodeError(probe.better_node, probe.is_behind)
 
-    def _receive(self, node: str, data: bytes, opened_us: int, health: StreamHealth) -> None:
+    def _receive(self, node: str, data: bytes, probe: NodeProbe) -> None:
         feed = self._feed
         tracker = self._feed.tracker
         with feed.lock:
@@ -169,8 +162,8 @@ class Follower:
             raise ResyncError
         if stream is None:
             return
-        health.last_received_us = feed.clocks.read().boot_us
-        health.idle_timeout = idle_timeout_seconds(stream.heartbeat_ms)
+        probe.last_received_us = feed.clocks.read().boot_us
+        probe.idle_timeout = idle_timeout_seconds(stream.heartbeat_ms)
         if feed.node is None:
             self._heartbeat_ms = stream.heartbeat_ms
             feed.node = node
@@ -182,10 +175,10 @@ class Follower:
         if update.heartbeats:
             self._nodes.reset_failures()
             self._stale_node_count = 0 if update.renewed else self._stale_node_count
-            was_behind = health.is_behind
-            health.is_behind = self._is_behind(max(stream.renewed_us, opened_us), health.idle_timeout)
-            if health.is_behind and not was_behind:
-                health.changed.set()
+            was_behind = probe.is_behind
+            probe.is_behind = self._is_behind(max(stream.renewed_us, probe.opened_us), probe.idle_timeout)
+            if probe.is_behind and not was_behind:
+                probe.changed.set()
         feed.notify()
 
     def _is_behind(self, renewed_us: int, idle_timeout: float) -> bool:

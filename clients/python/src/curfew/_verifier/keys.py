@@ -36,13 +36,12 @@ class Key(NamedTuple):
     check: VerifySignature
 
 
-class Keys:
-    """An immutable key set."""
+class Keys(dict[str, Key]):
+    """A key set, by ``kid``. It never changes."""
 
     def __init__(self, keys: dict[str, Key], source: bytes | None = None) -> None:
+        super().__init__(keys)
         self.source = source
-        self._keys = keys
-        self.kids = frozenset(keys)
         self._header_cache: dict[str, tuple[str, str]] = {}
 
     @classmethod
@@ -64,19 +63,13 @@ class Keys:
             keys[kid] = _read_key(kid, jwk)
         return cls({kid: key for kid, key in keys.items() if key}, jwks)
 
-    def __contains__(self, kid: str) -> bool:
-        return kid in self._keys
-
-    def __len__(self) -> int:
-        return len(self._keys)
-
     def header(self, text: str) -> tuple[str, str]:
         """Returns a header's ``kid`` and ``alg``. Only headers of correctly signed JWTs are cached."""
         return self._header_cache.get(text) or read_header(text)
 
     def check(self, jwt: ParsedJwt, kid: str, alg: str) -> None:
         """Raises unless the key with this ``kid`` has signed the JWT."""
-        key = self._keys[kid]
+        key = self[kid]
         if key.alg != alg:
             raise InvalidJwtError("its `alg` does not match the key")
         try:

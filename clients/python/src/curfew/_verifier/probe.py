@@ -7,7 +7,6 @@ stream would not help in that case, and every closed stream makes confirmed revo
 import json
 import threading
 from collections.abc import Callable
-from dataclasses import dataclass, field
 
 from .._http import NodeError
 from .feed import Feed, StatusError, log, require_ok
@@ -28,57 +27,45 @@ The margin is needed because nodes become fresh at different times after an elec
 """
 
 
-@dataclass
-class StreamHealth:
-    """The state of one open stream, shared by the follower and the node probe."""
+class NodeProbe:
+    """Monitors a stream until it closes or a better node is found. The follower updates its public attributes."""
 
-    nodes: list[str]
-    """All nodes, with the followed one last."""
-    interrupt: Callable[[], None]
-    """Closes the stream."""
-    last_received_us: int
-    """Boot clock time."""
-    idle_timeout: float = idle_timeout_seconds(0)
-    """In seconds."""
-    is_behind: bool = False
+    idle_timeout = idle_timeout_seconds(0)
+    is_behind = False
     """Whether heartbeats are failing to keep the verifier fresh."""
-    is_closed: bool = False
+    is_closed = False
     better_node: str | None = None
     """The better node that the probe found before closing the stream."""
-    changed: threading.Event = field(default_factory=threading.Event)
-    """Set when ``is_behind`` or ``is_closed`` has become true."""
 
-
-class NodeProbe:
-    """Monitors a stream until it closes or a better node is found."""
-
-    def __init__(self, feed: Feed, health: StreamHealth) -> None:
-        self._feed = feed
-        self._health = health
+    def __init__(self, feed: Feed, nodes: list[str], close_stream: Callable[[], None]) -> None:
+        """``nodes`` has the followed node last."""
+        self._feed, self._nodes, self._close_stream = feed, nodes, close_stream
         self._sender = feed.sender()
+        self.opened_us = self.last_received_us = feed.clocks.read().boot_us
+        self.changed = threading.Event()
+        """Set when ``is_behind`` or ``is_closed`` has become true."""
 
     def run(self) -> None:
-        health = self._health
         try:
-            while not health.is_closed and health.better_node is None:
-                health.changed.clear()
+            while not self.is_closed and self.better_node is None:
+                self.changed.clear()
                 if self._is_unhealthy():
-                    health.better_node = self._search()
-                elif not health.is_closed:
-                    health.changed.wait(self._seconds_until_idle())
+                    self.better_node = self._search()
+                elif not self.is_closed:
+                    self.changed.wait(self._seconds_until_idle())
         except Exception:
             log.exception("the search for a better node failed")
         finally:
-            if not health.is_closed:
-                health.interrupt()
+            if not self.is_closed:
+                self._close_stream()
             self._sender.close()
 
     def _seconds_until_idle(self) -> float:
-        silent_us = self._feed.clocks.read().boot_us - self._health.last_received_us
-        return self._health.idle_timeout - silent_us / 1_000_000
+        silent_us = self._feed.clocks.read().boot_us - self.last_received_us
+        return self.idle_timeout - silent_us / 1_000_000
 
     def _is_unhealthy(self) -> bool:
-        return not self._health.is_closed and (self._health.is_behind or self._seconds_until_idle() <= 0)
+        return not self.is_closed and (self.is_behind or self._seconds_until_idle() <= 0)
 
     def _wait_and_recheck(self, seconds: float, *, is_overdue: bool) -> bool:
         """Waits, and returns whether the search should continue.
@@ -86,17 +73,16 @@ class NodeProbe:
         If the wait ends late, this process is the slow one, and more requests or a new stream would only make it
         slower. It must still leave a dead node in the end.
         """
-        health = self._health
         clocks = self._feed.clocks
         due_us = clocks.read().boot_us + (seconds + WAKEUP_DELAY_MAX_SECONDS) * 1_000_000
-        health.changed.clear()
-        if health.is_closed or health.changed.wait(seconds):
+        self.changed.clear()
+        if self.is_closed or self.changed.wait(seconds):
             return False
         return self._is_unhealthy() and (is_overdue or clocks.read().boot_us <= due_us)
 
     def _search(self) -> str | None:
         """A better node, or ``None`` if the stream has recovered or was closed."""
-        nodes = self._health.nodes
+        nodes = self._nodes
         pause = PAUSE_MIN_SECONDS
         timeout = TIMEOUT_MIN_SECONDS
         while self._is_unhealthy():

@@ -192,7 +192,7 @@ class Tracker:
             update.keys = True
             self.core.keys_changed()
         if event.id is not None:
-            self._set_position(Position.read(event.id))
+            self.position = self._check_cluster(Position.read(event.id))
 
     def _dispatch_event(self, event: Event, message: Message, now: Reading, update: StreamUpdate) -> None:
         if event.name == "hello":
@@ -268,18 +268,17 @@ class Tracker:
             self.stream.pending_index = max(index, self.stream.pending_index)
 
     def _handle_resync(self, position: Position) -> None:
-        if self.stream is None or position.cluster != self.stream.cluster:
-            raise FeedError("a resync is from a different cluster")
+        self._check_cluster(position)
         self.core.allow_time_reset()
         self._pending_nonces.clear()
         self.forget_position()
         self._list_cluster = self.cursor = None
         self._min_list_index = max(position.index, self._min_list_index)
 
-    def _set_position(self, position: Position) -> None:
+    def _check_cluster(self, position: Position) -> Position:
         if self.stream is None or position.cluster != self.stream.cluster:
-            raise FeedError("an event ID is from a different cluster")
-        self.position = position
+            raise FeedError("an event is from a different cluster")
+        return position
 
     def _set_cluster(self, cluster: str) -> None:
         """Discards all state if the cluster has changed."""

@@ -84,8 +84,8 @@ class Watches:
 
     def _end_if_revoked(self, watch_ids: Iterable[int]) -> None:
         for watch_id in list(watch_ids):
-            code = self._core.revocation_code(self._watches[watch_id].claims)
-            if code is not None:
+            code = self._core.revocations.code(self._watches[watch_id].claims)
+            if code is not None and code != "session_changed":
                 self._ended.append((self._take(watch_id), code))
 
     def _take(self, watch_id: int) -> Watch:

@@ -13,7 +13,7 @@ from .._circuit_breaker import CircuitBreaker
 from ..client import AsyncClient, Client
 from ..errors import CurfewError, LoginRequired, Unavailable, settings_error
 from ..settings import Settings, SettingsOptions
-from ..verifier import FeedlessVerifier, LazyVerifier, decode_unverified
+from ..verifier import LazyVerifier, decode_unverified
 from .connection import TruncationWarning
 from .cookie import SessionCookie, is_session_token
 from .identity import OUTDATED, Identifier, LoginIncomplete, is_over
@@ -41,7 +41,8 @@ class Web(WebSettings):
         self.audience = settings.audience
         if settings.accept_seconds and not self.has_feed:
             raise settings_error('stale="accept" requires the revocation feed, which is off; remove the setting')
-        verifier = self.request_verifier = (LazyVerifier if self.has_feed else FeedlessVerifier)(**client_options)
+        verifier = self.request_verifier = LazyVerifier(**client_options)
+        verifier.has_feed = self.has_feed
         breaker = _process.PerProcess(lambda: CircuitBreaker(settings.timeout, lambda: verifier.status.fresh))
         nodes = self.nodes = BlockingNodes(Client(**client_options), breaker)
         self.async_nodes = Nodes(AsyncClient(**client_options), breaker)
@@ -158,11 +159,9 @@ class Web(WebSettings):
         return self.request_verifier
 
     def _start_deferred_feed(self) -> bool:
-        verifier = self.request_verifier
-        if not (self.is_feed_deferred and isinstance(verifier, FeedlessVerifier)) or verifier.has_feed:
-            return False
-        verifier.has_feed = True
-        return True
+        is_starting = self.is_feed_deferred and not self.request_verifier.has_feed
+        self.request_verifier.has_feed |= self.is_feed_deferred
+        return is_starting
 
     def with_cookie(self, cookie: SessionCookie) -> Web:
         """Returns a copy that shares the connections and caches."""
@@ -181,16 +180,14 @@ class Handlers:
 
     def __init__(self, identifier: Identifier) -> None:
         self._identifier = identifier
-        # A framework may skip its cleanup hooks after one of them has failed.
         self._states: weakref.WeakSet[LoginState] = weakref.WeakSet()
-        self.discard = self._states.discard
         self._lock = threading.Lock()
         self._added_at = 0.0
         # A test may remove its fake cluster at any time, and Cloudflare Workers have no threads.
         self._needs_thread = not _process.fake_cluster and sys.platform != "emscripten"
 
     def add(self, state: LoginState) -> None:
-        """Keeps the request's JWT current until it is discarded."""
+        """Keeps the request's JWT current until its scope closes."""
         with self._lock:
             self._states.add(state)
             self._added_at = state.request.scope.started_at
@@ -201,10 +198,11 @@ class Handlers:
         while True:
             time.sleep(SWEEP_INTERVAL_SECONDS)
             with self._lock:
-                if not self._states and time.monotonic() - self._added_at > IDLE_SECONDS:
+                users = [state.identity for state in self._states if state.request.scope.header is not None]
+                if not users and time.monotonic() - self._added_at > IDLE_SECONDS:
                     self._needs_thread = True
                     return
             try:
-                self._identifier.renew_if_due([identity for state in self._states if (identity := state.identity)])
+                self._identifier.renew_if_due([identity for identity in users if identity])
             except Exception:
                 log.exception("cannot renew a session in the background")

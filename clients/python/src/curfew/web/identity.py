@@ -13,7 +13,7 @@ from ..errors import CurfewError, LoginRequired, Refused, Unavailable
 from ..settings import Settings
 from ..types import Session, SessionAnswer
 from ..verified import VerifiedSession, peek_claims
-from ..verifier import FeedlessVerifier, LazyVerifier, credential_error, decode_unverified
+from ..verifier import LazyVerifier, credential_error, decode_unverified
 from .memory import Memory, parse_time
 from .nodes import BackgroundCalls, BlockingNodes, Nodes, log, run
 from .state import LoggedIn, Provisional, login_required
@@ -58,7 +58,7 @@ class Identifier:
         """The sessions of bearer JWTs, by ID, and the rejections that a stale verifier has not received."""
         self._background = BackgroundCalls(nodes)
         # Without the feed, a shared response could predate a revocation.
-        self._calls: dict[object, Future[Any]] | None = None if isinstance(verifier, FeedlessVerifier) else {}
+        self._calls: dict[object, Future[Any]] | None = {} if verifier.has_feed else None
 
     async def by_token(self, nodes: Nodes, token: str, *, touch: bool = True) -> LoggedIn:
         """Returns the user of a session token.

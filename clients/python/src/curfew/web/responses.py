@@ -70,8 +70,10 @@ def explain_rejection(rejection: LoginRequired, request: WebRequest) -> LoginReq
     return error
 
 
-def response_for_error(error: CurfewError, request: WebRequest, login_url: str | None = None) -> PlainResponse | None:
+def response_for_error(error: object, request: WebRequest, login_url: str | None = None) -> PlainResponse | None:
     """Returns the response for an error, or ``None`` if the application or its settings are at fault."""
+    if not isinstance(error, CurfewError):
+        return None
     headers = {**NO_STORE, "Content-Type": "application/problem+json"}
     if isinstance(error, LoginRequired) or (isinstance(error, Refused) and error.status == 401):
         status, headers["WWW-Authenticate"] = 401, challenge_for(error)

@@ -5,7 +5,7 @@ import functools
 import importlib
 from collections.abc import Callable
 from datetime import timedelta
-from typing import Any, cast
+from typing import Any
 
 import flask
 from flask import Flask, Request, Response
@@ -154,12 +154,11 @@ def _flask_login() -> Any:
 
 def _log_out(_app: Flask, **_: object) -> None:
     """``logout_user`` changes nothing if it finds no user, as during an outage."""
-    if isinstance(session := cast("Any", flask.session)._get_current_object(), FlaskSession):
+    if isinstance(session := flask.session, FlaskSession):
         session.load().request_logout()
 
 
 def _report_outage(_app: Flask) -> None:
     """A redirect to the login page would make a guarded logout route look successful."""
-    session = cast("Any", flask.session)._get_current_object()
-    if isinstance(session, FlaskSession) and (outage := session.load().outage):
+    if isinstance(session := flask.session, FlaskSession) and (outage := session.load().outage):
         raise outage
