@@ -7,7 +7,7 @@
  * @module
  */
 import type { IncomingMessage, ServerResponse } from "node:http";
-import { CurfewError, SettingsError } from "./errors.js";
+import { SettingsError } from "./errors.js";
 import { reportProblem } from "./problem.js";
 import { checkDevicesOptions, type DevicesOptions, devicesPage } from "./web/devices.js";
 import { assertGuardsReachable, type ExpressApp, registerGuard } from "./web/express-routes.js";
@@ -87,11 +87,7 @@ export function requireLogin(options: RequireLoginOptions = {}): Middleware {
 export function devices(options?: DevicesOptions): Middleware {
   checkDevicesOptions(options);
   return (request, response, next) => {
-    const onError = (error: unknown): void => {
-      if (error instanceof CurfewError && !response.headersSent) send(response, reportProblem(error));
-      else next(error);
-    };
-    devicesPage(sessionOf(request), request, options).then(send.bind(null, response)).catch(onError);
+    devicesPage(sessionOf(request), request, options).catch(reportProblem).then(send.bind(null, response)).catch(next);
   };
 }
 

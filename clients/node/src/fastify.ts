@@ -6,7 +6,7 @@
  *
  * @module
  */
-import type { FastifyInstance, FastifyPluginCallback, FastifyReply, FastifyRequest, RouteOptions } from "fastify";
+import type { FastifyInstance, FastifyPluginAsync, FastifyReply, FastifyRequest, RouteOptions } from "fastify";
 import { subscribe } from "./builtins.js";
 import { CurfewError, SettingsError } from "./errors.js";
 import { type PlainResponse, toUserError, reportProblem } from "./problem.js";
@@ -43,22 +43,10 @@ const guards = new WeakSet<object>([requireLogin]);
 const checkedApps = new WeakSet<FastifyInstance>();
 
 /** The plugin that sets `request.curfew`. */
-export const curfew: FastifyPluginCallback<WebSettings> = (app, options, done) => {
-  register(done, () => {
+export const curfew: FastifyPluginAsync<WebSettings> = (app, options) =>
+  Promise.try(() => {
     addHooks(app, new Sessions(withoutFastifyOptions(options)));
   });
-};
-
-/** Fastify doesn't catch errors thrown by callback-style plugins. */
-function register(done: (error?: Error) => void, setUp: () => void): void {
-  try {
-    setUp();
-  } catch (error) {
-    done(error as Error);
-    return;
-  }
-  done();
-}
 
 function withoutFastifyOptions(options: object): object {
   return Object.fromEntries(Object.entries(options).filter(([name]) => !FASTIFY_OPTIONS.includes(name)));
@@ -142,21 +130,16 @@ export function requireLogin(options: RequireLoginOptions = {}): Hook {
 }
 
 /** Serves a page where users can list and log out their devices: `app.register(devices, { path: "/devices" })`. */
-export const devices: FastifyPluginCallback<DevicesOptions & { path: string }> = (app, { path, ...options }, done) => {
+export const devices: FastifyPluginAsync<DevicesOptions & { path: string }> = (app, { path, ...options }) => {
   const handler = async (request: FastifyRequest, reply: FastifyReply): Promise<FastifyReply> => {
     const page = devicesPage(request.curfew, request.raw, { loginPage: options.loginPage });
-    return send(reply, await page.catch(toProblem));
+    return send(reply, await page.catch(reportProblem));
   };
-  register(done, () => {
+  return Promise.try(() => {
     checkDevicesOptions(withoutFastifyOptions(options));
     app.route({ method: ["GET", "POST"], url: path, handler });
   });
 };
-
-function toProblem(error: unknown): PlainResponse {
-  if (error instanceof CurfewError) return reportProblem(error);
-  throw error;
-}
 
 function send(reply: FastifyReply, { status, headers, body }: PlainResponse): FastifyReply {
   return reply.code(status).headers(headers).send(body);

@@ -9,7 +9,7 @@ import { cookies, headers } from "next/headers.js";
 import { after, type NextRequest, NextResponse } from "next/server.js";
 import { ambient, RequestScope } from "./client/request-scope.js";
 import { CurfewError, LoginRequired, StepUpRequired } from "./errors.js";
-import type { PlainResponse } from "./problem.js";
+import { toResponse } from "./problem.js";
 import { type Cookie, nameOf } from "./web/cookies.js";
 import { checkDevicesOptions, type DevicesOptions, devicesPage } from "./web/devices.js";
 import { type GuardOptions, makeGuard, redirectToLogin } from "./web/guard.js";
@@ -191,10 +191,6 @@ export function devices(options?: DevicesOptions): { GET: RouteHandler<unknown>;
   checkDevicesOptions(options);
   const handler = route((request, session) => devicesPage(session, request, options).then(toResponse));
   return { GET: handler, POST: handler };
-}
-
-function toResponse({ status, headers, body }: PlainResponse): Response {
-  return new Response(body, { status, headers });
 }
 
 /** Makes the router navigate. The browser would follow an HTTP redirect itself and pass HTML to the router, which fails. */

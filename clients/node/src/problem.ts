@@ -41,9 +41,10 @@ export class StepUpChallenge extends StepUpRequired {
   }
 }
 
-/** Converts an error to a problem document response (RFC 9457). */
-export function problem(error: CurfewError): PlainResponse {
-  const publicError = sanitize(error);
+/** Converts a Curfew error to a problem document response (RFC 9457), and logs internal ones. Rethrows other errors. */
+export function reportProblem(error: unknown): PlainResponse {
+  if (!(error instanceof CurfewError)) throw error;
+  const publicError = toUserError(error);
   const document = {
     title: http.STATUS_CODES[publicError.status] ?? "Error",
     status: publicError.status,
@@ -57,9 +58,8 @@ export function problem(error: CurfewError): PlainResponse {
   };
 }
 
-/** Like `problem`, but also logs internal errors. */
-export function reportProblem(error: CurfewError): PlainResponse {
-  return problem(toUserError(error));
+export function toResponse({ status, headers, body }: PlainResponse): Response {
+  return new Response(body, { status, headers });
 }
 
 const logged = new WeakSet<CurfewError>();
@@ -95,10 +95,7 @@ export function graphqlExtensions(status: number): { code?: string } {
  */
 export function withHttpProperties(error: CurfewError): CurfewError {
   if ("headers" in error) return error;
-  const getResponse = (): Response => {
-    const { status, headers, body } = reportProblem(error);
-    return new Response(body, { status, headers });
-  };
+  const getResponse = (): Response => toResponse(reportProblem(error));
   const statusOverride =
     error.statusCode === 500 && error.status !== 500 ? { [NODE_STATUS_HEADER]: String(error.status) } : {};
   return Object.defineProperties(error, {

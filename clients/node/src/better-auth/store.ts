@@ -7,7 +7,7 @@ import type { AuthenticatedSession, Client } from "../client/client.js";
 import type { Selector } from "../client/selector.js";
 import { CurfewError, hasCode, LoginRequired } from "../errors.js";
 import type { CircuitBreaker } from "../web/circuit-breaker.js";
-import { decodeEntries, encodeEntries } from "./entries.js";
+import { decodeValue, toEntries } from "../web/entries.js";
 
 /** The name of the data entry that contains the session, and of the attribute that contains its encrypted token. */
 const ENTRY = "better_auth";
@@ -79,7 +79,7 @@ export class Store {
         ...(session.userAgent && { user_agent: session.userAgent.slice(0, 512) }),
         [ENTRY]: await this.#encrypt(session.token),
       },
-      data: encodeEntries(new Map([[ENTRY, serialize(session)]])),
+      data_changes: { set: { [ENTRY]: serialize(session) } },
     });
   }
 
@@ -91,7 +91,8 @@ export class Store {
     const touch = request?.headers?.get("cookie")?.includes(token) ?? false;
     const check = { session_token: token, with_data: true, touch };
     const found = await this.#breaker.run((options) => this.#client.authenticate(check, options)).catch(ignoreEnded);
-    const text = decodeEntries(found?.data).get(ENTRY);
+    const data = Buffer.from(found?.data ?? "", "base64").toString();
+    const text = toEntries(decodeValue(data || "{}")).get(ENTRY);
     return found && text !== undefined ? { ...found, stored: { ...(JSON.parse(text) as AuthSession), token } } : null;
   }
 

@@ -126,13 +126,7 @@ export class FailoverTransport {
     try {
       const call = { method: "POST", path: "/v1/batch", isWrite: first.request.call.isWrite };
       const body = `{"requests":[${queue.map(encodeCall).join(",")}]}`;
-      const result = await this.#failOver({
-        call,
-        headers: {},
-        body,
-        scope: null,
-        deadlineMs: first.request.deadlineMs,
-      });
+      const result = await this.#failOver({ ...first.request, call, headers: {}, body, scope: null });
       responses = (result as { responses?: NodeResponse[] } | null)?.responses;
     } catch (error) {
       if (isOutage(error)) {
@@ -158,6 +152,7 @@ export class FailoverTransport {
     const { call } = request;
     let deadline = request.deadlineMs;
     let firstReason: string | undefined;
+    let lastError: CurfewError | undefined;
     let progress = -1;
     rounds: for (let round = 0; ; round++) {
       const errors: CurfewError[] = [];
@@ -165,11 +160,8 @@ export class FailoverTransport {
       for (const [index, node] of nodes.entries()) {
         const remainingMs = deadline - performance.now();
         if (remainingMs <= 0) break;
-        const result = await this.#attemptInOrder(
-          node,
-          request,
-          attemptTimeoutMs(remainingMs, nodes.length - index, call),
-        );
+        const timeoutMs = attemptTimeoutMs(remainingMs, nodes.length - index, call);
+        const result = await this.#attemptInOrder(node, request, timeoutMs);
         if (typeof result === "string") {
           firstReason ??= result;
           // The deadline can cut the last attempt short, and that timeout must not hide a certificate error.
@@ -186,7 +178,8 @@ export class FailoverTransport {
         errors.push(result.error);
       }
       const delayMs = retryDelayMs(errors, round);
-      const lastError = errors.at(-1) ?? unavailable("the timeout expired");
+      // A pause can end after the deadline, and then this round has no error of its own.
+      lastError = errors.at(-1) ?? lastError ?? unavailable("the timeout expired");
       if (call.isProbe === true || performance.now() + delayMs >= deadline) throw withHttpProperties(lastError);
       await sleep(delayMs, undefined, { signal: call.signal }).catch(() => call.signal?.throwIfAborted());
     }
@@ -214,7 +207,6 @@ export class FailoverTransport {
   /** Returns the response, or a string that explains why there was none. */
   async #attempt(node: URL, request: Prepared, timeoutMs: number): Promise<Result> {
     const { call, body } = request;
-    const { method, path, signal } = call;
     const { position } = this.#nodes;
     const apiKey = this.#settings.apiKey.value;
     const headers = {
@@ -225,10 +217,7 @@ export class FailoverTransport {
       ...(!call.isWrite && position !== null && { "curfew-position": position }),
     };
     try {
-      const response = await this.#http.send(
-        { node, path, method, headers, body, timeoutMs, signal },
-        RESPONSE_MAX_BYTES,
-      );
+      const response = await this.#http.send({ ...call, node, headers, body, timeoutMs }, RESPONSE_MAX_BYTES);
       const result = parseResponse(decodeResponse(response));
       const isKeyRejected = call.bearer === undefined && "error" in result && result.error instanceof ApiKeyRefused;
       if (isKeyRejected && this.#settings.apiKey.reload(apiKey)) return await this.#attempt(node, request, timeoutMs);

@@ -59,23 +59,21 @@ export class HttpClient {
   }
 
   /** Reads the entire response. Rejects with {@link NodeError} or the signal's abort reason. */
-  async send(request: HttpRequest, maxBytes: number): Promise<HttpResponse> {
-    const deadline = new Deadline(request);
-    try {
-      const response = await this.#sendRequest(request, deadline);
+  send(request: HttpRequest, maxBytes: number): Promise<HttpResponse> {
+    return this.#exchange(request, async (response) => {
       return { status: response.statusCode ?? 0, headers: response.headers, body: await readBody(response, maxBytes) };
-    } catch (error) {
-      throw deadline.mapError(error);
-    } finally {
-      deadline.clear();
-    }
+    });
   }
 
   /** Resolves as soon as the response headers arrive. */
-  async open(request: HttpRequest): Promise<IncomingMessage> {
+  open(request: HttpRequest): Promise<IncomingMessage> {
+    return this.#exchange(request, (response) => Promise.resolve(response));
+  }
+
+  async #exchange<Result>(request: HttpRequest, read: (response: IncomingMessage) => Promise<Result>): Promise<Result> {
     const deadline = new Deadline(request);
     try {
-      return await this.#sendRequest(request, deadline);
+      return await read(await this.#sendRequest(request, deadline));
     } catch (error) {
       throw deadline.mapError(error);
     } finally {

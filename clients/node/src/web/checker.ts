@@ -140,9 +140,7 @@ export class SessionChecker {
       return this.#renewShared(credential, trigger);
     if (trigger.kind === "request" && this.cache.claimCall(key, nowMs)) {
       // A later request retries. It also reports a rejection, which `#renew` has cached.
-      const call = this.#renew(credential, trigger).catch(() => {
-        this.#reschedule(key, 0);
-      });
+      const call = this.#renew(credential, trigger).catch(this.#reschedule.bind(this, key, 0));
       if (this.#awaitsBackgroundCalls) await call;
     }
     return loggedIn(session, credential);

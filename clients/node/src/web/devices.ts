@@ -18,7 +18,6 @@ interface Device {
   device: string | null;
   place: string | null;
   ip_address: string | null;
-  started_at: string;
   last_seen_at: string;
   /** The staff member who is impersonating the user. If set, this is not one of the user's own devices. */
   actor?: { user_id: string; reason: string } | null;
@@ -134,11 +133,8 @@ function renderForm(target: string, text: string, attributes = ""): string {
 
 /** Uses UTC, because the browser's time zone is unavailable without JavaScript. */
 function renderTime(timestamp: string): string {
-  const text = new Date(timestamp).toLocaleString("en-GB", {
-    dateStyle: "medium",
-    timeStyle: "short",
-    timeZone: "UTC",
-  });
+  const format = { dateStyle: "medium", timeStyle: "short", timeZone: "UTC" } as const;
+  const text = new Date(timestamp).toLocaleString("en-GB", format);
   return `<time datetime="${escapeHtml(timestamp)}">${text} UTC</time>`;
 }
 

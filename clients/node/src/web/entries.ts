@@ -15,12 +15,8 @@ export const NO_ENTRIES: Entries = new Map();
 /** Validates the stored form. */
 export function toEntries(object: unknown): Entries {
   if (typeof object !== "object" || object === null || Array.isArray(object)) throw invalidDataError();
-  const entries = new Map<string, string>();
-  for (const key of Object.keys(object)) {
-    const text = (object as Record<string, unknown>)[key];
-    if (typeof text !== "string") throw invalidDataError();
-    entries.set(key, text);
-  }
+  const entries = new Map(Object.entries(object as Record<string, string>));
+  for (const text of entries.values()) if (typeof text !== "string") throw invalidDataError();
   return entries;
 }
 

@@ -1,5 +1,4 @@
 /** Applies a request's session to a Fetch API response. */
-import type { CurfewError } from "../errors.js";
 import { reportProblem } from "../problem.js";
 import type { RequestContext } from "./context.js";
 import { BODY_HEADERS, finalizeHead, gracePeriodMs, isEventStream } from "./response-head.js";
@@ -19,7 +18,7 @@ export function finalizeResponse(response: Response, context: RequestContext): R
   return new Response(watched ?? body, { status, statusText, headers });
 }
 
-export function errorResponse(error: CurfewError, headers: Headers): Response {
+export function errorResponse(error: unknown, headers: Headers): Response {
   const problem = reportProblem(error);
   for (const name of BODY_HEADERS) headers.delete(name);
   for (const [name, value] of Object.entries(problem.headers)) headers.set(name, value);

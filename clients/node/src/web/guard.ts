@@ -1,4 +1,4 @@
-import { CurfewError, SettingsError, unauthorized } from "../errors.js";
+import { SettingsError, unauthorized } from "../errors.js";
 import { type PlainResponse, reportProblem } from "../problem.js";
 import type { RequestContext } from "./context.js";
 import { readStepUp, type StepUp } from "./jwt.js";
@@ -13,16 +13,13 @@ export interface GuardOptions extends StepUp {
   loginPage?: string | undefined;
 }
 
-/** Returns a rejection response, or `null` if the request is allowed. */
-export type Guard = (session: RequestSession | null | undefined, accept: string | undefined) => PlainResponse | null;
-
-/** Throws `SettingsError` if an option is unknown or invalid. */
-export function makeGuard(options: GuardOptions): Guard {
+/** A guard returns a rejection response, or `null` to allow the request. Throws `SettingsError` for an invalid option. */
+export function makeGuard(options: GuardOptions) {
   const stepUp = readStepUp(options, ["loginPage"]);
   const { loginPage } = options;
   if (loginPage !== undefined && (typeof loginPage !== "string" || loginPage === ""))
     throw new SettingsError("loginPage must be a path, such as /login");
-  return (session, accept) => {
+  return (session: RequestSession | null | undefined, accept: string | undefined): PlainResponse | null => {
     if (session == null)
       throw new SettingsError("the request has no session; add `curfew` to the application before the guard");
     const needsLogin = session.userId === null && !session.isUnavailable;
@@ -31,8 +28,7 @@ export function makeGuard(options: GuardOptions): Guard {
       session.require(stepUp);
       return null;
     } catch (error) {
-      if (error instanceof CurfewError) return reportProblem(error);
-      throw error;
+      return reportProblem(error);
     }
   };
 }

@@ -102,7 +102,9 @@ export async function logIn(
     ...(rotation && { rotation: true }),
     ...(browserId !== undefined && { browser_id: browserId }),
     ...(changes && { data_changes: changes }),
-    ...(!fields.provisional && { factors: factors.map(toFactor) }),
+    ...(!fields.provisional && {
+      factors: factors.map((method) => (typeof method === "string" ? { method } : method)),
+    }),
     user_id: userId,
     attributes: { ...deviceAttributes(request), ...fields.attributes, ...cookieAttributes },
   };
@@ -346,10 +348,6 @@ async function belongsToOtherUser({ client }: RequestContext, token: string, use
     states.toEnded(error);
     return false;
   }
-}
-
-function toFactor(factor: string | FactorRequest): FactorRequest {
-  return typeof factor === "string" ? { method: factor } : factor;
 }
 
 /** Throws if this application would reject the session. */

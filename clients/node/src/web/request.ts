@@ -40,8 +40,6 @@ export interface Forwarded {
   readonly readLazily?: () => Forwarded;
 }
 
-const LOOPBACK = /^(?:(?:[^:/]+\.)?localhost|(?:::ffff:)?127(?:\.\d+){3}|\[::1\])(?::\d+)?$|^::1$/i;
-
 /** Adapts a `node:http`, `node:https`, or `node:http2` request. */
 export function fromNode(request: IncomingMessage, forwarded: Forwarded = {}): WebRequest {
   const { method = "GET", headers, url = "" } = request;
@@ -90,7 +88,7 @@ export function isThirdPartyScript({ header }: WebRequest): boolean {
 }
 
 export function isLoopback(host: string): boolean {
-  return LOOPBACK.test(host);
+  return /^(?:(?:[^:/]+\.)?localhost|(?:::ffff:)?127(?:\.\d+){3}|\[::1\])(?::\d+)?$|^::1$/i.test(host);
 }
 
 /** Returns an empty string if the URL is invalid. */

@@ -7,6 +7,7 @@ import { serializeCookie } from "./cookies.js";
 /** These override `Cache-Control` in CDNs and nginx. */
 const CDN_HEADERS = ["cdn", "cloudflare-cdn", "vercel-cdn"].map((prefix) => `${prefix}-cache-control`);
 const PROXY_CACHE_HEADERS = [...CDN_HEADERS, "surrogate-control", "x-accel-expires"];
+const HTML_TYPE = /^(?:text\/html|application\/xhtml\+xml)/i;
 const CONTENT_HEADERS = ["content-length", "content-encoding", "content-disposition", "content-range"];
 /** Headers to remove when a problem document replaces the body. */
 export const BODY_HEADERS = [...CONTENT_HEADERS, "etag", "last-modified"];
@@ -22,7 +23,11 @@ export function finalizeHead(context: RequestContext, status: number, headers: R
   const isPersonal = wasRead && (hadLogin || (usage === "data" && context.cookies.browserId !== undefined));
   if (wasRead) headers.set("vary", varyOnCredentials(headers.get("vary")));
   // A stored page would reappear if the user pressed Back after a logout. Files get `max-age=0` by default.
-  if (hadLogin && [null, "public, max-age=0"].includes(cacheControl) && isHtml(headers.get("content-type")))
+  if (
+    hadLogin &&
+    [null, "public, max-age=0"].includes(cacheControl) &&
+    HTML_TYPE.test(headers.get("content-type") ?? "")
+  )
     headers.set("cache-control", "private, no-store");
   else if (isPersonal && !/\b(?:s-maxage|no-store)/i.test(cacheControl ?? ""))
     headers.set("cache-control", asPrivate(cacheControl));
@@ -54,10 +59,6 @@ export function isEventStream(headers: ResponseHeaders): boolean {
 function isPublic(cacheControl: string | null, wasRead: boolean): boolean {
   if (cacheControl === null || /no-store|private/i.test(cacheControl)) return false;
   return !wasRead || /public|s-maxage/i.test(cacheControl);
-}
-
-function isHtml(contentType: string | null): boolean {
-  return /^(?:text\/html|application\/xhtml\+xml)/i.test(contentType ?? "");
 }
 
 /** Overrides `public`, because Express and Fastify set it on every static file by default. */

@@ -145,7 +145,6 @@ export class Sessions {
       context?.stopWatch();
       // eslint-disable-next-line @typescript-eslint/only-throw-error -- React Router throws its redirects.
       if (error instanceof Response && context) throw finalizeResponse(error, context);
-      if (!(error instanceof CurfewError)) throw error;
       const response = errorResponse(error, new Headers(this.corsHeaders(request.headers.get("origin"))));
       return context ? finalizeResponse(response, context) : response;
     } finally {
@@ -203,7 +202,6 @@ export class Sessions {
       closeWithSession(socket.off("error", ignore), session.context);
       return session;
     } catch (error) {
-      if (!(error instanceof CurfewError)) throw error;
       rejectHandshake(socket, reportProblem(error));
       return null;
     }

@@ -1,8 +1,13 @@
+import { GenerationalCache } from "../../verifier/tokens/cache.js";
 import { decodeValue, encodeValue, type Entries, isReserved, NO_ENTRIES } from "../entries.js";
 import { isObject, type Values } from "./users.js";
 
 /** Takes the place of a stored value until the handler first uses it. */
 const UNDECODED = Symbol("undecoded");
+/** Refers from a tracked object to its decoded fields. */
+const FIELDS = Symbol("fields");
+/** Objects that share their accessors also share a hidden class, which makes tracking three times as fast. */
+const accessors = new GenerationalCache<PropertyDescriptor>(1000);
 
 /** How the handler has used a key. It can change the object of any key that it has used in place. */
 interface KeyUse {
@@ -45,13 +50,12 @@ export class TrackedValues implements ProxyHandler<Values> {
 
   get(target: Values, key: string | symbol, receiver: unknown): unknown {
     if (typeof key !== "string" || !Object.hasOwn(target, key)) return Reflect.get(target, key, receiver);
-    const value = this.#decode(key);
-    if (isObject(value) && !this.uses.has(key)) {
-      this.#record(key, {});
-      trackFields(value);
+    if (isObject(this.#decode(key)) && !this.uses.has(key)) {
+      this.uses.set(key, {});
+      target[key] = trackFields(target[key]);
     }
     if (this.#copying !== undefined) this.#copying = key;
-    return value;
+    return target[key];
   }
 
   getOwnPropertyDescriptor(target: Values, key: string | symbol): PropertyDescriptor | undefined {
@@ -186,16 +190,26 @@ export class TrackedValues implements ProxyHandler<Values> {
  * Makes each field an accessor until it is assigned. A comparison can't tell that a login assigned a field its old
  * value, and that field may restrict the new user. Unlike a proxy, accessors work with `structuredClone`.
  */
-function trackFields(object: unknown): void {
-  if (!isObject(object) || Array.isArray(object)) return;
-  for (const [name, loaded] of Object.entries(object)) {
-    const set = (value: unknown): void => {
-      if (value !== loaded || !isObject(value)) Object.defineProperty(object, name, { value, writable: true });
-    };
-    Object.defineProperty(object, name, { get: () => loaded, set });
-    trackFields(loaded);
+function trackFields(fields: unknown): unknown {
+  if (!isObject(fields) || Array.isArray(fields)) return fields;
+  const object = Object.defineProperty({}, FIELDS, { value: fields });
+  for (const name of Object.keys(fields)) {
+    fields[name] = trackFields(fields[name]);
+    Object.defineProperty(object, name, accessors.get(name) ?? createAccessor(name));
   }
-  Object.defineProperty(object, Symbol.for("nodejs.util.inspect.custom"), { value: () => ({ ...object }) });
+  return Object.defineProperty(object, Symbol.for("nodejs.util.inspect.custom"), { value: () => ({ ...object }) });
+}
+
+function createAccessor(name: string): PropertyDescriptor {
+  function get(this: { [FIELDS]: Values }): unknown {
+    return this[FIELDS][name];
+  }
+  function set(this: Values, value: unknown): void {
+    if (value !== this[name] || !isObject(value)) Object.defineProperty(this, name, { value, writable: true });
+  }
+  const accessor = { get, set, enumerable: true, configurable: true };
+  accessors.set(name, accessor);
+  return accessor;
 }
 
 /** Removes one equal item from a list for each stored one, so that an item that was added again stays. */
