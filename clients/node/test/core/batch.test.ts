@@ -1,5 +1,7 @@
 import assert from "node:assert/strict";
 import { suite, test } from "node:test";
+import { setImmediate as nextTurn } from "node:timers/promises";
+import { Batcher } from "../../src/client/batch.js";
 import { Client, LoginRequired, Unavailable } from "../../src/index.js";
 import { Cluster, missingBinary } from "../support/cluster.js";
 import { FakeNode, send, type RecordedRequest } from "../support/fake-node.js";
@@ -38,12 +40,34 @@ function idempotencyKeys(node: FakeNode): (string | string[] | undefined)[] {
 }
 
 suite("concurrent calls", () => {
-  test("sends the first call alone, and the rest of the turn together", async () => {
+  test("sends the calls of one turn together", async () => {
     await using node = await FakeNode.start((request, response) => {
       send(response, 200, echo(request));
     });
     await callTogether([node], AUTHENTICATE);
-    assert.deepEqual(node.received.map(({ url }) => url).sort(), ["/v1/batch", AUTHENTICATE]);
+    assert.deepEqual(
+      node.received.map(({ url }) => url),
+      ["/v1/batch"],
+    );
+  });
+
+  test("fills a batch until the previous one returns, but not for long", async (context) => {
+    context.mock.timers.enable({ apis: ["setTimeout"] });
+    const sent: { items: readonly number[]; respond: () => void }[] = [];
+    const batcher = new Batcher<number>((items) => new Promise((respond) => sent.push({ items, respond })));
+    for (const item of [1, 2, 3]) {
+      batcher.add("key", item);
+      await nextTurn();
+    }
+    sent[0]?.respond();
+    await nextTurn();
+    batcher.add("key", 4);
+    assert.equal(sent.length, 2);
+    context.mock.timers.tick(10);
+    assert.deepEqual(
+      sent.map(({ items }) => items),
+      [[1], [2, 3], [4]],
+    );
   });
 
   test("sends each call alone, with the same idempotency key, if the batch is refused", async () => {
@@ -52,7 +76,7 @@ suite("concurrent calls", () => {
     });
     await callTogether([node], DATA);
     const keys = idempotencyKeys(node);
-    assert.deepEqual([keys.length, new Set(keys).size], [5, 3]);
+    assert.deepEqual([keys.length, new Set(keys).size], [6, 3]);
   });
 
   test("retries the calls of a lost batch on the next node", async () => {
@@ -63,7 +87,10 @@ suite("concurrent calls", () => {
     await callTogether([lost, next], DATA);
     assert.equal(new Set(idempotencyKeys(lost)).size, 3);
     assert.deepEqual(idempotencyKeys(next), idempotencyKeys(lost));
-    assert.deepEqual(next.received.map(({ url }) => url).sort(), ["/v1/batch", DATA]);
+    assert.deepEqual(
+      next.received.map(({ url }) => url),
+      ["/v1/batch"],
+    );
   });
 
   test("sends a data read without an idempotency key, and with the position of the last write", async () => {
@@ -106,7 +133,7 @@ suite("concurrent calls", () => {
       [...errors].map((error) => error instanceof Unavailable && error.retryAfter),
       [60, 60, 60],
     );
-    assert.equal(node.received.length, 2);
+    assert.equal(node.received.length, 1);
   });
 
   test("gives each caller its own session or error", { skip: missingBinary }, async (context) => {
