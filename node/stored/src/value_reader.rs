@@ -128,7 +128,7 @@ impl ValueReader {
             has_weak_marks,
             ..
         } = &parsed.inspection;
-        (*has_weak_marks && parsed.field.is_none() || user.is_none() && !is_session_format)
+        (*has_weak_marks && parsed.guess.is_some() || user.is_none() && !is_session_format)
             && parsed.link.is_none()
             && !patterns.has_exception_for(key)
     }

@@ -54,7 +54,7 @@ pub struct Inspection {
     pub is_remembered: bool,
     /// Whether the value has the marks of a session library, which caches and records lack.
     pub is_session_format: bool,
-    /// Whether those marks are ones that a record could have too, and no path has found a user.
+    /// Whether those marks are ones that a record could have too.
     pub has_weak_marks: bool,
     /// Whether the framework follows each read with at most one save.
     pub saves_once_per_read: bool,

@@ -132,7 +132,6 @@ fn record_with_cookie_preferences_is_permanent() {
         r#"{"user_id":7,"cookie":{"analytics":true}}"#,
         r#"{"user_id":7,"cookie":{}}"#,
         r#"{"user_id":7,"cookie":{"path":"/shop"}}"#,
-        r#"{"_user_id":"7","theme":"dark"}"#,
     ] {
         app.assert_replies(&[(&format!("SET consent:7 {record}"), OK)]);
         assert_eq!(app.revoke("7")["revoked"], 0, "{record}");

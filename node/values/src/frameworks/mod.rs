@@ -54,9 +54,8 @@ pub(crate) fn inspect(format: Format, mut fields: Fields) -> Inspection {
         Framework::Actix => rust::read_actix_id,
         _ => Lookup::id,
     };
-    let configured = path_resolver::find(&fields, &roots, read_id);
-    let is_configured = configured != Lookup::Absent;
-    let user = configured.or_else(|| find_unambiguous_login(framework, format, &fields));
+    let user = path_resolver::find(&fields, &roots, read_id)
+        .or_else(|| find_unambiguous_login(framework, format, &fields));
     let status = match user {
         Lookup::Unreadable => ParseStatus::Unreadable,
         Lookup::Absent if fields.is_incomplete() => ParseStatus::Unreadable,
@@ -66,7 +65,7 @@ pub(crate) fn inspect(format: Format, mut fields: Fields) -> Inspection {
         && (REMEMBER_ME_MARKS.iter()).any(|(owner, is_set)| *owner == framework && is_set(&fields));
     Inspection {
         writer: classify_writer(framework, format, &fields, &user),
-        has_weak_marks: !is_configured && has_weak_marks(framework, &fields, &user),
+        has_weak_marks: framework == Framework::Node && has_bare_cookie(&fields),
         user: user.into_option(),
         status,
         is_remembered,
@@ -120,18 +119,12 @@ fn is_session_format(framework: Framework, format: Format, fields: &Fields) -> b
     }
 }
 
-/// Whether the value lacks fields that its framework always writes.
-fn has_weak_marks(framework: Framework, fields: &Fields, user: &Lookup) -> bool {
-    let lacks_all = |group, names: &[&str]| !names.iter().any(|name| fields.has(group, name));
-    match framework {
-        Framework::Node => {
-            let cookie = fields.group(fields.top(), "cookie");
-            *user == Lookup::Absent
-                && cookie.is_some_and(|cookie| lacks_all(cookie, &COOKIE_ATTRIBUTES))
-        }
-        Framework::Flask => lacks_all(fields.top(), &["_fresh", "_permanent"]),
-        _ => false,
-    }
+fn has_bare_cookie(fields: &Fields) -> bool {
+    (fields.group(fields.top(), "cookie")).is_some_and(|cookie| {
+        !COOKIE_ATTRIBUTES
+            .iter()
+            .any(|name| fields.has(cookie, name))
+    })
 }
 
 pub(crate) fn extract_text(format: Format, mut fields: Fields) -> Option<String> {
