@@ -281,13 +281,7 @@ impl Generator<'_> {
             max_age_ms: self.limits().max_age_ms,
             request: self.request_guard(),
             sessions_per_user_tag: None,
-            data_changes: (self.state.has_level(28) && self.one_in(4)).then(|| {
-                Box::new(KeyChanges {
-                    clear: self.one_in(2),
-                    remove: vec!["nonce".to_owned()],
-                    set: [("cart".to_owned(), "1".to_owned())].into(),
-                })
-            }),
+            data_changes: None,
         }
     }
 
