@@ -30,6 +30,7 @@ settings.configure(
         "django.contrib.sessions" if BASELINE else "curfew.django_sessions",
     ],
     MIDDLEWARE=[
+        "django.middleware.common.CommonMiddleware",
         "django.contrib.sessions.middleware.SessionMiddleware",
         "django.contrib.auth.middleware.AuthenticationMiddleware",
         *([] if BASELINE else ["curfew.django.CurfewMiddleware"]),
