@@ -200,7 +200,7 @@ class Identifier:
         return identity
 
     async def refresh(self, nodes: Nodes, token: str) -> tuple[LoggedIn, SessionAnswer]:
-        """Exchanges a refresh token. The result is never shared, because a thief must get a different successor."""
+        """Exchanges a refresh token. Callers never share a result, because that would hide the reuse of a token."""
         response = await nodes.write(nodes.client.refresh(token))
         if (identity := self._accept(response, None)) is None:
             raise _session_changing_error()
